@@ -23,8 +23,10 @@ class BuildFile(BuildHookInterface):  # type: ignore[misc]  # hatchling is there
         build = runpy.run_path(str(Path(self.root, "node", "build.py")))
         made = {f"node/{build['BUILD_FILE']}": build["ask_git"](Path(self.root))}
         if Path(self.root, "web").exists():
-            console = runpy.run_path(str(Path(self.root, "node", "features", "about", "console_packages.py")))
-            made[f"node/features/about/{console['PACKAGES_FILE']}"] = console["console_packages"]()
+            console = runpy.run_path(
+                str(Path(self.root, "node", "features", "cluster", "status", "console_packages.py"))
+            )
+            made[f"node/features/cluster/status/{console['PACKAGES_FILE']}"] = console["console_packages"]()
         for place, content in made.items():
             if content:
                 file = Path(self._directory.name, Path(place).name)

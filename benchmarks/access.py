@@ -29,10 +29,10 @@ from benchmarks.load_client import Load, post
 from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.report import machine, print_table, process_use
 from benchmarks.workloads import one_task, start_body
-from node.api.access_settings import AccessSettings
-from node.api.authentication import Authenticator
+from node.api.auth.authentication import Authenticator
+from node.api.auth.settings import AccessSettings
 from node.api.tls import ApiTls
-from node.features.queues.questions import ListBreakers
+from node.features.queues.queries import ListBreakers
 from node.identity.master_keys import new_key_text
 from tests.api_server import serve
 from tests.embedded_node import Tenant, embedded_node

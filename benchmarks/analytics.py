@@ -35,7 +35,7 @@ from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.nodes_from import ROOT, released
 from benchmarks.report import children_of, machine, print_table
 from benchmarks.workloads import Workload, effectful_chain, one_task
-from thaiyyal.credentials import local_access
+from thaiyyal._transport.credentials import find_local_access
 
 Rows = list[tuple[str, str]]
 
@@ -62,7 +62,7 @@ def standing_still(pid: int | None) -> Iterator[None]:
 
 
 async def ask(node: Node, path: str, body: object = None) -> Any:
-    access = local_access(f"http://{node.host}:{node.port}")
+    access = find_local_access(f"http://{node.host}:{node.port}")
     headers = {"Authorization": f"Bearer {access.token}"} if access else {}
     url = f"http://{node.host}:{node.port}{path}"
     async with aiohttp.request(

@@ -22,17 +22,22 @@ from typing import Any, Final
 import msgspec
 
 from benchmarks.report import machine, print_table, write_json
-from node.failure import error_of
-from node.features.analytics.insights.inquiries import CompareSides, FindAnomalies, FindPaths, SplitTime
-from node.features.analytics.insights.scope import Scope
-from node.features.analytics.process.children import Child, work_folder
+from node.analytics_query import AnalyticsQuery
+from node.failure import deserialize_error
+from node.features.analytics.insights.analytics_queries import (
+    CompareScopes,
+    FindAnomalies,
+    FindPaths,
+    GetTimeBreakdown,
+)
+from node.features.analytics.insights.scope import InsightScope
 from node.features.analytics.process.engine import Connection, connect, spill_into
-from node.features.analytics.process.messages import READER, Reading
-from node.features.analytics.schema import DAY_S, EXECUTIONS, STEPS, WAITS, Table
-from node.features.analytics.store.catalog import KeptCatalog
-from node.features.analytics.store.parts import CATALOG, WORK
-from node.features.analytics.store.writing import put_in_place, write_selected
-from node.inquiry import Inquiry
+from node.features.analytics.process.messages import READER, ReaderRequest
+from node.features.analytics.process.supervisor import AnalyticsProcess, work_folder
+from node.features.analytics.schema import DAY_S, EXECUTIONS, STEPS, WAITS, TableSchema
+from node.features.analytics.store.catalog import WritablePartCatalog
+from node.features.analytics.store.part_writer import move_into_place, write_selected
+from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER
 
 TENANT: Final = "default"
 WORKFLOW: Final = "order"
@@ -50,17 +55,17 @@ _NOTHING: Final = {"BIGINT": "0", "DOUBLE": "0", "BIGINT[]": "[]", "MAP(VARCHAR,
 def month(folder: Path, executions: int) -> None:
     """Parts and their catalog in `folder`, which is a node's folder of analytics: 30 days, four steps an execution.
     One in 20 waits for a rate, one in 100 fails, and a new version comes in the middle."""
-    (folder / WORK).mkdir(parents=True, exist_ok=True)
+    (folder / WORK_FOLDER).mkdir(parents=True, exist_ok=True)
     with contextlib.chdir(folder), contextlib.closing(connect()) as connection:
-        spill_into(connection, WORK)
+        spill_into(connection, WORK_FOLDER)
         connection.execute("SELECT setseed(0.33)")
-        catalog = KeptCatalog(Path())
+        catalog = WritablePartCatalog(Path())
         with contextlib.closing(catalog.connection):
             for day in range(DAYS):
                 _make_day(connection, day, range(executions * day // DAYS, executions * (day + 1) // DAYS))
-                if (written := write_selected(connection, WORK, _selects())) is not None:
-                    put_in_place(written)
-                    with catalog.changing():
+                if (written := write_selected(connection, WORK_FOLDER, _selects())) is not None:
+                    move_into_place(written)
+                    with catalog.transaction():
                         catalog.add(written.part, written.numbers, written.workflows, UNTIL)
 
 
@@ -142,7 +147,7 @@ def _selects() -> dict[str, str]:
     }
 
 
-def _select(table: Table, given: Mapping[str, str], source: str) -> str:
+def _select(table: TableSchema, given: Mapping[str, str], source: str) -> str:
     columns = ", ".join(
         f'({given.get(name) or _NOTHING.get(kind, "NULL")})::{kind} AS "{name}"'
         for name, kind, _ in table.columns
@@ -150,13 +155,15 @@ def _select(table: Table, given: Mapping[str, str], source: str) -> str:
     return f"SELECT {columns} FROM {source}"
 
 
-async def measure(folder: Path, inquiry: Inquiry[Any] | None = None) -> dict[str, Any]:
+async def measure(folder: Path, inquiry: AnalyticsQuery[Any] | None = None) -> dict[str, Any]:
     """Of one inquiry on what `month` has made; without one, of `time` over all of it."""
-    reader = Child(READER, folder)
+    reader = AnalyticsProcess(READER, folder)
     try:
-        start_s = await _seconds_for(reader, folder, SplitTime(Scope(WORKFLOW, 0, 1)))
+        start_s = await _seconds_for(reader, folder, GetTimeBreakdown(InsightScope(WORKFLOW, 0, 1)))
         cpu_before_s = _cpu_s(reader.pid)
-        took_s = await _seconds_for(reader, folder, inquiry or SplitTime(Scope(WORKFLOW, SINCE, UNTIL)))
+        took_s = await _seconds_for(
+            reader, folder, inquiry or GetTimeBreakdown(InsightScope(WORKFLOW, SINCE, UNTIL))
+        )
         return {
             "s": round(took_s, 2),
             "cpu_s": round(_cpu_s(reader.pid) - cpu_before_s, 2),
@@ -164,16 +171,16 @@ async def measure(folder: Path, inquiry: Inquiry[Any] | None = None) -> dict[str
             "start_s": round(start_s, 2),
         }
     finally:
-        await reader.end()
+        await reader.stop()
 
 
-async def _seconds_for(reader: Child, folder: Path, inquiry: Inquiry[Any]) -> float:
+async def _seconds_for(reader: AnalyticsProcess, folder: Path, inquiry: AnalyticsQuery[Any]) -> float:
     async with work_folder(folder) as work:
-        job = Reading(msgspec.Raw(msgspec.msgpack.encode(inquiry)), str(work), TENANT, None, UNTIL)
+        job = ReaderRequest(msgspec.Raw(msgspec.msgpack.encode(inquiry)), str(work), TENANT, None, UNTIL)
         began = perf_counter()
-        ended = await reader.do(job, inquiry.s_max)
+        ended = await reader.run_job(job, inquiry.s_max)
         if ended.failure is not None:
-            raise error_of(ended.failure)
+            raise deserialize_error(ended.failure)
         return perf_counter() - began
 
 
@@ -194,17 +201,17 @@ def main() -> None:
     parser.add_argument("--keep", type=Path)
     parser.add_argument("--json", type=Path)
     options = parser.parse_args()
-    whole = Scope(WORKFLOW, SINCE, UNTIL)
-    inquiries: list[Inquiry[Any]] = [SplitTime(whole)]
+    whole = InsightScope(WORKFLOW, SINCE, UNTIL)
+    inquiries: list[AnalyticsQuery[Any]] = [GetTimeBreakdown(whole)]
     if options.all:
         inquiries += [
             FindPaths(whole),
-            CompareSides(Scope(WORKFLOW, SINCE, UNTIL, 3), Scope(WORKFLOW, SINCE, UNTIL, 4)),
+            CompareScopes(InsightScope(WORKFLOW, SINCE, UNTIL, 3), InsightScope(WORKFLOW, SINCE, UNTIL, 4)),
             FindAnomalies(WORKFLOW, UNTIL - 7 * DAY_S, UNTIL),
         ]
     with tempfile.TemporaryDirectory(dir=".") if options.keep is None else contextlib.nullcontext() as made:
         folder = Path(made or options.keep).absolute()
-        if not (folder / CATALOG).exists():
+        if not (folder / CATALOG_FILE).exists():
             month(folder, options.executions)
         rows = {type(each).__name__: asyncio.run(measure(folder, each)) for each in inquiries}
     print_table(f"{options.executions:,} executions", list(rows.items()))

@@ -29,13 +29,13 @@ import uvloop
 from benchmarks.report import machine, print_table
 from node.caller import Caller
 from node.coordinator.audit_log.index import BLOCK_RECORDS
-from node.coordinator.audit_log.packing import packed
+from node.coordinator.audit_log.segment_writer import write_segment
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
-from node.coordinator.state.audit_records import Reported
-from node.coordinator.state.audit_segments import RECORDS_MAX
-from node.features.audit.custody import custody_of
-from node.features.audit.state import CutSegment
+from node.coordinator.state.audit.audit_records import ReportedCall
+from node.coordinator.state.audit.audit_segments import RECORDS_MAX
+from node.features.audit.log.maintenance import get_audit_maintenance
+from node.features.audit.log.state import AddFinalizedSegment
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 
@@ -43,7 +43,7 @@ BATCH: Final = 2_000
 FLUSHED: Final = 40_000
 SEALED: Final = 500_000
 AHEAD_MAX: Final = 2_200_000  # records that wait to be packed
-ENCLOSED: Final = Path(__file__).parent.parent / "node/features/audit/enclosed/verify.py"
+ENCLOSED: Final = Path(__file__).parent.parent / "node/features/audit/log/enclosed/verify.py"
 RARE: Final = "payroll-admin"
 TARGET: Final = "0001a282b2adf30144366f47a0"
 LIKE: Final = [
@@ -54,21 +54,21 @@ LIKE: Final = [
 ]
 
 
-def starts(rng: random.Random, first: int, count: int) -> list[Reported]:
+def starts(rng: random.Random, first: int, count: int) -> list[ReportedCall]:
     """Of 40 callers in 4 tenants, each with an id and a request of its own."""
     found = []
     for number in range(first, first + count):
         who = rng.randrange(40)
         login = (f"token:4f1c9a{who:02} (ci-{who})", f"t{who % 4}", "operator", "token", f"10.0.3.{who}")
         id = f"00{0x1A282B2ADF3 + number:012x}{rng.getrandbits(48):012x}"
-        found.append(Reported(Caller(*login, f"5f0c77a1-{number:x}"), "startExecution", id, "done"))
+        found.append(ReportedCall(Caller(*login, f"5f0c77a1-{number:x}"), "startExecution", id, "done"))
     return found
 
 
 async def write(coordinator: Coordinator, records: int) -> None:
     """Through the log."""
     rng, me, log = random.Random(1), Caller("node:bench", "", "", "node"), coordinator.audit_log
-    rare = Reported(Caller(f"token:77 ({RARE})", "t1", "admin", "token"), "putSecret", TARGET, "done")
+    rare = ReportedCall(Caller(f"token:77 ({RARE})", "t1", "admin", "token"), "putSecret", TARGET, "done")
     if coordinator.state.audit.number < BATCH:
         await coordinator.propose(c.ReportCalls("n1", [rare]), caller=me)
     while (number := coordinator.state.audit.number) < records:
@@ -85,7 +85,7 @@ async def write(coordinator: Coordinator, records: int) -> None:
 
 async def pack(coordinator: Coordinator, records: int) -> None:
     """Segments like those of `write`. The chain's head is moved by hand, which only a cluster of one can bear."""
-    rng, log, custody = random.Random(2), coordinator.audit_log, custody_of(coordinator)
+    rng, log, custody = random.Random(2), coordinator.audit_log, get_audit_maintenance(coordinator)
 
     async def blocks(first: int, count: int) -> AsyncIterator[list[bytes]]:
         for begin in range(first, first + count, BLOCK_RECORDS):
@@ -94,13 +94,13 @@ async def pack(coordinator: Coordinator, records: int) -> None:
             yield [LIKE[bits(16) % 40] % (n, at, 0x1A282B2ADF3 + n, bits(48), n, bits(64)) for n in numbers]
 
     while (count := min(RECORDS_MAX, records - coordinator.state.audit.number)) > 0:
-        before = await custody.seal()
-        async with packed(log.files, before, count, blocks(before.last + 1, count)) as segment:
+        before = await custody.finalize_open_segment()
+        async with write_segment(log.files, before, count, blocks(before.last + 1, count)) as segment:
             assert coordinator.state.audit.number == before.last, "a record came between"
-        chore = custody.chores["cutting"]
+        chore = custody.jobs["cutting"]
         chore.is_running = True
         coordinator.state.audit.number, coordinator.state.audit.hash = segment.last, segment.hash
-        await coordinator.propose(CutSegment(segment))
+        await coordinator.propose(AddFinalizedSegment(segment))
         chore.is_running = False
         await log.head()
         print(f"{segment.last} records", file=sys.stderr)
@@ -108,11 +108,11 @@ async def pack(coordinator: Coordinator, records: int) -> None:
 
 async def sealing(coordinator: Coordinator) -> list[tuple[str, Any]]:
     """All that a record costs after it was written: it is read, packed, archived, and its row deleted."""
-    log, custody = coordinator.audit_log, custody_of(coordinator)
+    log, custody = coordinator.audit_log, get_audit_maintenance(coordinator)
 
     async def seal() -> int:
-        segment = await custody.seal()
-        while log.segments.unarchived or custody.disk.is_due() or custody.chores["disk"].is_running:
+        segment = await custody.finalize_open_segment()
+        while log.segments.unarchived or custody.disk.is_due() or custody.jobs["disk"].is_running:
             await asyncio.sleep(0.5)
         return segment.count
 
@@ -141,9 +141,9 @@ async def running(settings: NodeSettings) -> AsyncIterator[tuple[Coordinator, st
     peer = Peer(settings)
     await peer.start()
     try:
-        assert peer._up is not None
-        assert peer._up.node.voter is not None
-        yield peer._up.node.voter.coordinator, f"{peer.address[0]}:{peer.address[1]}"
+        assert peer._running is not None
+        assert peer._running.node.voter is not None
+        yield peer._running.node.voter.coordinator, f"{peer.address[0]}:{peer.address[1]}"
     finally:
         await peer.stop()
 

@@ -19,17 +19,17 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from benchmarks.report import machine, print_table
-from node.features.dead_letters.questions import GroupLetters, ListLetters, change_all
-from node.features.dead_letters.views import LetterFilter
+from node.features.dead_letters.queries import GroupDeadLetters, ListDeadLetters, change_all
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language import codec
+from node.language.messages import SegmentResult, StepPolicy, Task
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan
 from tests.unit.coordinator.rig import Rig, running
-from workflow import codec
-from workflow.messages import SegmentResult, StepPolicy, Task
 
 POLICY = StepPolicy(on_exhausted="dead_letter")
 PLAN = make_plan([Seg(), Seg(effect="write", after=[0], needs=[0], policy=POLICY)])
-ALL = LetterFilter()
+ALL = DeadLetterFilter()
 
 
 def behave(task: Task) -> SegmentResult:
@@ -64,7 +64,7 @@ async def run(count: int) -> None:
     """All figures, printed."""
     with TemporaryDirectory() as directory:
         async with running(Path(directory), {"plan": PLAN}, behave=behave, capacity=100_000) as rig:
-            ask = engine_of(rig.engine).ask
+            ask = engine_of(rig.engine).call_leader
             before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
             started = time.perf_counter()
             for _ in range(count // 1000):
@@ -74,9 +74,11 @@ async def run(count: int) -> None:
             held = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before) * 1024 / count
             rows = [
                 ("made, with their executions", f"{made_s:.3f} s"),
-                await measure("list, newest 50", lambda: ask(ListLetters(ALL))),
-                await measure("list, none matches", lambda: ask(ListLetters(LetterFilter(queue="other")))),
-                await measure("groups", lambda: ask(GroupLetters(ALL))),
+                await measure("list, newest 50", lambda: ask(ListDeadLetters(ALL))),
+                await measure(
+                    "list, none matches", lambda: ask(ListDeadLetters(DeadLetterFilter(queue="other")))
+                ),
+                await measure("groups", lambda: ask(GroupDeadLetters(ALL))),
                 await measure("dry run", lambda: change_all(ask, "redrive", ALL, dry_run=True)),
                 await measure("redrive all", lambda: change_all(ask, "redrive", ALL)),
             ]

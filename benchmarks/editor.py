@@ -27,7 +27,7 @@ from benchmarks.load_client import ask, post
 from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.nodes_from import released
 from benchmarks.report import machine, print_table
-from thaiyyal.credentials import local_access
+from thaiyyal._transport.credentials import find_local_access
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 STATIC: Final = Path("node/features/console/static")
@@ -151,7 +151,7 @@ async def opened(page: Page, node: Node, steps: int) -> Figures:
 async def measured(browser: Browser, tree: Path, options: argparse.Namespace) -> dict[str, Figures]:
     async with running_nodes(nodes=1, data_parent=None, slots="1", tree=tree) as node:
         address = f"http://{node.host}:{node.port}"
-        access = local_access(address)
+        access = find_local_access(address)
         assert access is not None
         page = await browser.new_page(base_url=address, viewport={"width": 1400, "height": 900})
         page.set_default_timeout(120_000)

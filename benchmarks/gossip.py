@@ -31,7 +31,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from gossip import Address, Change, Gossip, Keyring, MemberEvent
+from gossip import Address, Gossip, Keyring, MemberChange, MemberEvent
 
 ROOT = Path(__file__).resolve().parents[1]
 KEY = b"benchmark gossip key of 32 bytes"
@@ -44,7 +44,7 @@ PATIENCE_S = 60.0
 
 async def live(name: str, port: int, seeds: Sequence[str]) -> None:
     def on_event(event: MemberEvent) -> None:
-        if event.change in (Change.JOINED, Change.FAILED):
+        if event.change in (MemberChange.JOINED, MemberChange.FAILED):
             print(event.change.value, event.member.node_id, flush=True)
 
     print("starting", flush=True)

@@ -35,12 +35,12 @@ from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.nodes_from import ROOT, released
 from benchmarks.report import children_of, machine, print_table, process_use
 from benchmarks.workloads import one_task
-from node.graphql.jobs import conversation
-from node.graphql.messages import Job, Reply
-from node.graphql.paging import PIECE
-from node.graphql.plan import Documents
-from node.graphql.schema import schema_of
-from thaiyyal.credentials import local_access
+from node.features.graphql.resolver.jobs import run_job
+from node.features.graphql.resolver.messages import GraphqlJob, OperationReply
+from node.features.graphql.resolver.pagination import REQUEST_PAGE_SIZE
+from node.features.graphql.resolver.plan import DocumentCache
+from node.features.graphql.resolver.schema import schema_of
+from thaiyyal._transport.credentials import find_local_access
 
 Rows = list[tuple[str, str]]
 
@@ -84,7 +84,11 @@ class Asking:
     def resolver(self) -> int:
         """The process of GraphQL."""
         children = children_of(self.node.pids[0])
-        return next(pid for pid in children if b"node.graphql" in Path(f"/proc/{pid}/cmdline").read_bytes())
+        return next(
+            pid
+            for pid in children
+            if b"node.features.graphql.resolver" in Path(f"/proc/{pid}/cmdline").read_bytes()
+        )
 
     async def cpu_us_of(self, work: Callable[[], Awaitable[object]], times: int = 1) -> float:
         """Of the node and that process."""
@@ -161,7 +165,7 @@ async def furnished() -> AsyncIterator[Asking]:
     """A node with 500 failed executions of five steps in its history."""
     async with running_nodes(nodes=1, data_parent=None, slots="1") as node:
         address = f"http://{node.host}:{node.port}"
-        access = local_access(address)
+        access = find_local_access(address)
         assert access is not None
         login, connector = {"Authorization": f"Bearer {access.token}"}, aiohttp.TCPConnector(limit=0)
         async with aiohttp.ClientSession(address, headers=login, connector=connector) as http:
@@ -266,15 +270,18 @@ async def _turns_under(asking: Asking, file: Path, rounds: int) -> Rows:
 async def executor(rounds: int) -> Rows:
     """graphql-core is given all values at once, and waits for nothing: it is at its best."""
     async with furnished() as asking:
-        documents = Documents(schema_of(await asking.get("/v1/openapi.json")))
-        page = await asking.get(f"/v1/executions?limit={PIECE}")
-        text = f"{{ executions(first: {PIECE}) {{ nodes {{ {TEN} }} }} }}"
+        documents = DocumentCache(schema_of(await asking.get("/v1/openapi.json")))
+        page = await asking.get(f"/v1/executions?limit={REQUEST_PAGE_SIZE}")
+        text = f"{{ executions(first: {REQUEST_PAGE_SIZE}) {{ nodes {{ {TEN} }} }} }}"
         answer = await asking.query(text)
-    plain, tree = build_schema((ROOT / "node" / "graphql" / "schema.graphql").read_text()), parse(text)
-    reply, answer_json = Reply(200, json.dumps(page).encode()), json.dumps(answer)
+    plain, tree = (
+        build_schema((ROOT / "node/features/graphql/resolver/schema.graphql").read_text()),
+        parse(text),
+    )
+    reply, answer_json = OperationReply(200, json.dumps(page).encode()), json.dumps(answer)
 
     def by_ours() -> None:
-        talk = conversation(documents, Job(text=text), time.monotonic)
+        talk = run_job(documents, GraphqlJob(text=text), time.monotonic)
         next(talk)
         with contextlib.suppress(StopIteration):
             talk.send([reply])
@@ -288,7 +295,9 @@ async def executor(rounds: int) -> Rows:
             began = time.thread_time()
             work()
             variant.costs.append([time.thread_time() - began])
-    return [(f"{PIECE} of ten fields: graphql-core's executor against ours", theirs.ratio_to(ours))]
+    return [
+        (f"{REQUEST_PAGE_SIZE} of ten fields: graphql-core's executor against ours", theirs.ratio_to(ours))
+    ]
 
 
 PARTS: Final = {each.__name__: each for each in (feed, queries, subscribers, loop, executor)}

@@ -18,10 +18,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from workflow.execute import run_local
-from workflow.expressions import EvalContext, evaluate_condition, evaluate_value
-from workflow.payload import load
-from workflow.plan import compile_plan
+from node.language.expressions import EvalContext, evaluate_condition, evaluate_value
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_local
 
 rounds = 5  # the best of them counts: the others measure what else the machine does
 LOAD_AND_RUN_AIM, CACHED_RUN_AIM = 6.0, 3.0

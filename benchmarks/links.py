@@ -23,25 +23,25 @@ from statistics import quantiles
 
 import uvloop
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.contexts import client_context, server_context
-from node.identity.identity import Identity, found_cluster, load_ca_key
-from node.links import Calls, LinkClass, Mesh
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key
+from node.identity.tls_contexts import client_context, server_context
+from node.peers import Mesh, PeerRpc, TrafficClass
 
 _WARM_UP = 500
 
 
-def certify(node_ids: list[str]) -> dict[str, Identity]:
+def certify(node_ids: list[str]) -> dict[str, NodeIdentity]:
     """Identities of one cluster."""
     with tempfile.TemporaryDirectory() as directory:
-        founder = found_cluster(Path(directory), node_id="founder")
+        founder = bootstrap_cluster(Path(directory), node_id="founder")
         key = load_ca_key(Path(directory))
     assert key is not None
-    authority = Authority.from_pem(founder.ca_cert, key)
+    authority = CertificateAuthority.from_pem(founder.ca_cert, key)
     identities = {}
     for node_id in node_ids:
         node_key, csr = make_key_and_csr(node_id)
-        identities[node_id] = Identity(
+        identities[node_id] = NodeIdentity(
             node_id=node_id,
             cluster_id=founder.cluster_id,
             ca_cert=founder.ca_cert,
@@ -52,7 +52,7 @@ def certify(node_ids: list[str]) -> dict[str, Identity]:
     return identities
 
 
-def make_mesh(identity: Identity, *, tls: bool) -> Mesh:
+def make_mesh(identity: NodeIdentity, *, tls: bool) -> Mesh:
     contexts: tuple[ssl.SSLContext, ssl.SSLContext] | tuple[None, None] = (None, None)
     if tls:
         contexts = server_context(identity), client_context(identity)
@@ -70,7 +70,7 @@ def cpu_s() -> float:
     return used.ru_utime + used.ru_stime
 
 
-def serve(pipe: Connection, identity: Identity, tls: bool) -> None:
+def serve(pipe: Connection, identity: NodeIdentity, tls: bool) -> None:
     """The other process: counts frames of class task, echoes those of class raft, answers calls."""
     uvloop.run(_serve(pipe, identity, tls))
 
@@ -83,7 +83,7 @@ class _EchoProtocol(asyncio.Protocol):
         self._transport.write(data)  # type: ignore[attr-defined]
 
 
-async def _serve(pipe: Connection, identity: Identity, tls: bool) -> None:
+async def _serve(pipe: Connection, identity: NodeIdentity, tls: bool) -> None:
     mesh = make_mesh(identity, tls=tls)
     counted = 0
 
@@ -91,20 +91,20 @@ async def _serve(pipe: Connection, identity: Identity, tls: bool) -> None:
         nonlocal counted
         counted += len(frames)
         if frames[-1] == b"report":
-            mesh.send(peer, LinkClass.TASK, repr((counted - 1, cpu_s())).encode())
+            mesh.send(peer, TrafficClass.TASK, repr((counted - 1, cpu_s())).encode())
             counted = 0
 
     def echo(peer: str, frames: list[bytes]) -> None:
         for frame in frames:
             if frame[0] != 0:
-                mesh.send(peer, LinkClass.RAFT, frame)
+                mesh.send(peer, TrafficClass.RAFT, frame)
 
     async def answer(caller: str, payload: bytes) -> bytes:
         return payload
 
-    mesh.handle(LinkClass.TASK, on_frames=count)
-    mesh.handle(LinkClass.RAFT, on_frames=echo)
-    calls = Calls(mesh)
+    mesh.handle(TrafficClass.TASK, on_frames=count)
+    mesh.handle(TrafficClass.RAFT, on_frames=echo)
+    calls = PeerRpc(mesh)
     calls.serve("echo", answer)
     bare = await asyncio.get_running_loop().create_server(_EchoProtocol, "127.0.0.1", 0)
     pipe.send((await mesh.listen("127.0.0.1", 0), bare.sockets[0].getsockname()[1]))
@@ -119,16 +119,16 @@ class Client:
 
     def __init__(self, mesh: Mesh) -> None:
         self.mesh = mesh
-        self.calls = Calls(mesh)
+        self.calls = PeerRpc(mesh)
         self._reply: asyncio.Future[bytes] | None = None
-        mesh.handle(LinkClass.TASK, on_frames=self._take)
-        mesh.handle(LinkClass.RAFT, on_frames=self._take)
+        mesh.handle(TrafficClass.TASK, on_frames=self._take)
+        mesh.handle(TrafficClass.RAFT, on_frames=self._take)
 
     def _take(self, peer: str, frames: list[bytes]) -> None:
         if self._reply is not None and not self._reply.done():
             self._reply.set_result(frames[-1])
 
-    async def round_trip(self, cls: LinkClass, frame: bytes) -> bytes:
+    async def round_trip(self, cls: TrafficClass, frame: bytes) -> bytes:
         self._reply = asyncio.get_running_loop().create_future()
         while not self.mesh.send("b", cls, frame):
             await asyncio.sleep(0.001)
@@ -138,16 +138,16 @@ class Client:
         """As many as the link takes, `burst` per turn of the loop."""
         loop = asyncio.get_running_loop()
         frame = b"\x00" * size
-        await self.round_trip(LinkClass.TASK, b"report")
+        await self.round_trip(TrafficClass.TASK, b"report")
         before = cpu_s()
-        remote_before = eval_tuple(await self.round_trip(LinkClass.TASK, b"report"))[1]
+        remote_before = eval_tuple(await self.round_trip(TrafficClass.TASK, b"report"))[1]
         started = loop.time()
         while loop.time() - started < seconds:
             for _ in range(burst):
-                if not self.mesh.send("b", LinkClass.TASK, frame):
+                if not self.mesh.send("b", TrafficClass.TASK, frame):
                     break
             await asyncio.sleep(0)
-        counted, remote_cpu = eval_tuple(await self.round_trip(LinkClass.TASK, b"report"))
+        counted, remote_cpu = eval_tuple(await self.round_trip(TrafficClass.TASK, b"report"))
         took = loop.time() - started
         return (
             f"{counted / took:12,.0f} frames/s  {counted * size / took / 1e6:8.1f} MB/s  "
@@ -162,11 +162,11 @@ class Client:
         async def load() -> None:
             while not stopped:
                 for _ in range(10):
-                    self.mesh.send("b", LinkClass.RAFT, noise)
+                    self.mesh.send("b", TrafficClass.RAFT, noise)
                 await asyncio.sleep(10 / background)
 
         loading = asyncio.create_task(load()) if background else None
-        times = await measure(lambda: self.round_trip(LinkClass.RAFT, frame), seconds, loop.time)
+        times = await measure(lambda: self.round_trip(TrafficClass.RAFT, frame), seconds, loop.time)
         stopped = True
         if loading is not None:
             await loading
@@ -195,11 +195,11 @@ def shown(times: list[float]) -> str:
     return f"there and back p50 {cuts[49] * 1e3:.3f} ms  p95 {cuts[94] * 1e3:.3f} ms  p99 {cuts[98] * 1e3:.3f} ms"
 
 
-async def run(arguments: argparse.Namespace, identity: Identity, ports: tuple[int, int]) -> None:
+async def run(arguments: argparse.Namespace, identity: NodeIdentity, ports: tuple[int, int]) -> None:
     mesh = make_mesh(identity, tls=not arguments.plain)
     client = Client(mesh)
     mesh.set_address("b", f"127.0.0.1:{ports[0]}")
-    for cls in LinkClass:
+    for cls in TrafficClass:
         mesh.want("b", cls)
         await mesh.wait_up("b", cls, timeout_s=5)
     seconds, size = arguments.seconds, arguments.size
@@ -231,7 +231,7 @@ async def run(arguments: argparse.Namespace, identity: Identity, ports: tuple[in
     await mesh.close()
 
 
-async def call_rate(calls: Calls, size: int, seconds: float) -> str:
+async def call_rate(calls: PeerRpc, size: int, seconds: float) -> str:
     loop = asyncio.get_running_loop()
     end, done = loop.time() + seconds, 0
 

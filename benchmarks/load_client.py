@@ -12,7 +12,7 @@ from collections.abc import Callable
 from time import perf_counter
 from typing import Final, cast
 
-from thaiyyal.credentials import local_access
+from thaiyyal._transport.credentials import find_local_access
 
 _HEAD_END: Final = b"\r\n\r\n"
 
@@ -35,7 +35,7 @@ def get(path: str) -> bytes:
 
 def logged_in(host: str, port: int, request: bytes) -> bytes:
     """The request with the credential that the node there has written for its own user, if it has."""
-    access = local_access(f"http://{host}:{port}")
+    access = find_local_access(f"http://{host}:{port}")
     if access is None or b"\r\nAuthorization: " in request:
         return request
     line = b"Authorization: Bearer %b\r\n" % access.token.encode()
@@ -44,7 +44,7 @@ def logged_in(host: str, port: int, request: bytes) -> bytes:
 
 def tls_of(host: str, port: int) -> ssl.SSLContext | None:
     """As the node there speaks; None for plain HTTP."""
-    access = local_access(f"http://{host}:{port}")
+    access = find_local_access(f"http://{host}:{port}")
     return ssl.create_default_context(cadata=access.ca) if access is not None and access.ca else None
 
 

@@ -19,7 +19,7 @@ from typing import Any
 from benchmarks.load_client import ask, get, post
 from benchmarks.nodes_from import program_and_folder
 from benchmarks.report import children_of
-from node.process.founding import free_port
+from node.process.bootstrap import free_port
 
 START_S_MAX = 120.0
 FORM_S_MAX = 90.0

@@ -26,8 +26,8 @@ from benchmarks.load_client import Load, ask, get, post
 from benchmarks.node_under_test import Node, running_nodes
 from benchmarks.report import machine, print_table
 from benchmarks.workloads import one_task
-from node.coordinator.run import judge
-from node.coordinator.state.releases import DRAWS, Release, Tally, Terms
+from node.coordinator.run.releases import canary_analysis
+from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease, OutcomeTally, ReleaseTerms
 
 W1: Final = one_task(2)
 BURST: Final = 128
@@ -100,15 +100,26 @@ def verdicts(releases: int = 300) -> list[tuple[str, str]]:
 
 def _released(rng: random.Random, *rates: float) -> tuple[str, int]:
     bad = sum(rng.random() < rates[0] for _ in range(1000))
-    release = Release(
-        1, "live", 1, 2, Terms((500, 2500, DRAWS), 900, 30), 0, "", "", Tally(1000 - bad, bad), 0
+    release = CanaryRelease(
+        1,
+        "live",
+        1,
+        2,
+        ReleaseTerms((500, 2500, SHARE_SCALE), 900, 30),
+        0,
+        "",
+        "",
+        OutcomeTally(1000 - bad, bad),
+        0,
     )
-    old, new = sides = Tally(), Tally()
+    old, new = sides = OutcomeTally(), OutcomeTally()
     for now in range(3 * 3600):
-        side = rng.randrange(DRAWS) < release.share
-        sides[side].ended("failed" if rng.random() < rates[side] else "completed", 0, 0)
-        action = judge.verdict(release, judge.compared_with(release, old), new, now, now).action
-        if action == judge.GROW:
+        side = rng.randrange(SHARE_SCALE) < release.share
+        sides[side].add_outcome("failed" if rng.random() < rates[side] else "completed", 0, 0)
+        action = canary_analysis.verdict(
+            release, canary_analysis.baseline_tally(release, old), new, now, now
+        ).action
+        if action == canary_analysis.GROW:
             release = replace(release, step=release.step + 1, since=now)
         elif action:
             return action, new.bad

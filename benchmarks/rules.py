@@ -37,12 +37,12 @@ from benchmarks.workloads import (
     start_body,
     waiting,
 )
+from node.authorization.evaluator import PolicyEvaluator, PolicyResource
+from node.authorization.permissions import Permission
 from node.caller import Caller
 from node.coordinator.clock import ClusterClock, SystemClock
-from node.coordinator.leader.rights import Rights
+from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.state.state import State
-from node.rights.judge import Judge, Thing
-from node.rights.permissions import Permission
 
 COUNT: Final = 100
 IN_FLIGHT: Final = 32
@@ -126,14 +126,14 @@ async def _cpu_us(node: Node, tenant: str, kind: Kind) -> float:
 def decisions() -> list[tuple[str, str]]:
     """One decision, anew and remembered; and the question whether there are any rules at all."""
     rows = []
-    refund = Thing("Workflow", "refund")
+    refund = PolicyResource("Workflow", "refund")
     for count in (20, COUNT, 300):
-        judge = Judge([rules(count)])
+        judge = PolicyEvaluator([rules(count)])
         took = _took_us(partial(judge.decide, ANN, ANN.role, Permission.READ, refund, 1060.0))
         rows.append((f"a decision of {count} rules", f"{took:.0f} µs"))
     state, clock = State(), SystemClock()
-    rights = Rights(lambda: state, clock, ClusterClock(clock))
-    rows.append(("without rules", f"{_took_us(lambda: rights.are_given('default')):.2f} µs"))
+    rights = Authorizer(lambda: state, clock, ClusterClock(clock))
+    rows.append(("without rules", f"{_took_us(lambda: rights.has_rules_or_grants('default')):.2f} µs"))
     state.rights.put_rules("default", rules(COUNT), 0, 0.0, "")
     took = _took_us(lambda: rights.verdict(ANN, Permission.READ, refund))
     rows.append(("one that is remembered", f"{took:.1f} µs"))

@@ -17,10 +17,10 @@ from typing import Any
 import uvloop
 
 from benchmarks.report import CpuMeter, latency_figures, machine, print_table, write_json
+from node.language import codec
 from node.worker.messages import Task, TaskFrame, TaskOutcome
 from node.worker.pool import WorkerPool
 from node.worker.settings import WorkerSettings
-from workflow import codec
 
 TITLE = "Worker pool alone"
 DEFINITION = json.dumps(

@@ -22,9 +22,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from benchmarks.report import machine, print_table, write_json
-from workflow.level2.formats.csv_reading import read_csv
-from workflow.level2.formats.csv_writing import write_table
-from workflow.level2.formats.tables import TableOptions
+from node.language.v2.formats.csv_reading import read_csv
+from node.language.v2.formats.csv_writing import write_table
+from node.language.v2.formats.tables import TableOptions
 
 RATIO_AIM: Final = 1.5
 KINDS: Final = ("plain", "quoted", "numbers")

@@ -27,14 +27,14 @@ import msgspec
 
 from benchmarks.node_under_test import running_nodes
 from benchmarks.report import latency_figures, machine, print_table, process_use
-from node.features.templates.browsing import Wanted, page_of
 from node.features.templates.folder import built_in_files
-from node.features.templates.gallery import Opened
-from node.features.templates.stored import Head
+from node.features.templates.format.packed import pack_catalogue
+from node.features.templates.format.search import words_in
+from node.features.templates.gallery import LoadedCatalogue
+from node.features.templates.gallery_pages import TemplateFilter, search_page
+from node.features.templates.storage import CatalogueManifest
+from thaiyyal._transport.credentials import find_local_access
 from thaiyyal.client import Client
-from thaiyyal.credentials import local_access
-from workflow.templates.packed import pack
-from workflow.templates.search import words_in
 
 QUERIES: Final = ("new rows spreadsheet", "mail attachments s3", "invoice approval", "kafka to database")
 TYPED: Final = [query[:end] for query in QUERIES for end in range(len(query) + 1)]
@@ -79,9 +79,9 @@ def timed(find: Callable[[str], Any], rounds: int) -> dict[str, float]:
 
 def without_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any]]:
     """The index and the baseline."""
-    contents, _ = pack(files)
+    contents, _ = pack_catalogue(files)
     assert not contents.left_out, contents.left_out
-    among = [Opened("big", None, Head(contents, [], []))]
+    among = [LoadedCatalogue("big", None, CatalogueManifest(contents, [], []))]
     cards = [each.card_object() for each in contents.entries]
     texts = [
         " ".join([c["name"], c["title"], c["description"], *c["tags"], *c["needs"]["systems"]]) for c in cards
@@ -95,7 +95,13 @@ def without_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any]
         return msgspec.json.encode([found[:50], tags.most_common(50), systems.most_common(50)])
 
     return [
-        ("index", timed(lambda text: msgspec.json.encode(page_of(among, frozenset(), Wanted(text))), rounds)),
+        (
+            "index",
+            timed(
+                lambda text: msgspec.json.encode(search_page(among, frozenset(), TemplateFilter(text))),
+                rounds,
+            ),
+        ),
         ("scan (baseline)", timed(scan, rounds)),
     ]
 
@@ -108,7 +114,7 @@ async def at_a_node(files: dict[str, bytes], rounds: int) -> list[tuple[str, Any
             began = perf_counter()
             added = await client.catalogues.add("big", "made up", files=files)
             add_s = perf_counter() - began
-        access, seconds = local_access(address), []
+        access, seconds = find_local_access(address), []
         headers = {"Authorization": f"Bearer {access.token}"} if access else {}
         async with aiohttp.ClientSession(address, headers=headers, raise_for_status=True) as session:
             for text in TYPED * rounds:

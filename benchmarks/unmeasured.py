@@ -10,14 +10,14 @@ def _nothing(*_: Any, **__: Any) -> None:
     """Counts nothing."""
 
 
-if "node.coordinator.leader.figures" in sys.modules:  # the node itself; its runners have no metrics
+if "node.coordinator.leader.task_metrics" in sys.modules:  # the node itself; its runners have no metrics
     from node.api.counters import RequestCounters
-    from node.coordinator.leader.figures import TaskFigures
+    from node.coordinator.leader.task_metrics import TaskMetrics
     from node.telemetry.histograms import Histogram
     from raft.driver import Raft
 
     for method in ("handed_out", "ended", "lost", "seen", "end_round"):
-        setattr(TaskFigures, method, _nothing)
+        setattr(TaskMetrics, method, _nothing)
     Histogram.observe = _nothing  # type: ignore[method-assign]
     RequestCounters.count = _nothing  # type: ignore[method-assign]
     _open = Raft.open.__func__  # type: ignore[attr-defined]

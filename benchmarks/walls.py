@@ -28,7 +28,7 @@ from benchmarks.report import children_of, machine, print_table
 from benchmarks.rules import KINDS, WARM_UP, WORKLOADS, Kind, of_tenant
 from benchmarks.runners import DEFINITION
 from benchmarks.workloads import registration
-from node.worker.door import Door
+from node.worker.broker.access_broker import AccessBroker
 from node.worker.messages import Task, TaskFrame, TaskOutcome
 from node.worker.pool import WorkerPool
 from node.worker.settings import WorkerSettings
@@ -86,7 +86,7 @@ class _Pool:
             settings=WorkerSettings(load=("benchmarks.steps",), walled_reserve=reserve),
             on_results=self._outcomes.put_nowait,
             fetch_plan=self._definition,
-            door=Door(self),
+            access_broker=AccessBroker(self),
         )
 
     def rule_texts(self, tenant: str) -> tuple[str, ...]:
@@ -115,14 +115,14 @@ async def starts() -> list[tuple[str, str]]:
     without, with_reserve = _Pool(0), _Pool(1)
     for each in (without, with_reserve):
         await each.pool.start()
-        await each.pool.walls.measure()
+        await each.pool.sandboxes.probe()
         await each.first_task_s("first")
     for number in range(STARTS):
         await asyncio.sleep(1.0)  # the reserve is filled
         another, began = _Pool(0), perf_counter()
         await another.pool.start()
         shared.append(perf_counter() - began)
-        await another.pool.walls.measure()
+        await another.pool.sandboxes.probe()
         measured.append(perf_counter() - began - shared[-1])
         await another.pool.close()
         cold.append(await without.first_task_s(f"tenant{number}"))

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cli import exits
-from cli.commands import listed, load, names
-from cli.hints import TYPED, as_called, program, with_node
-from cli.stand_ins import use_stand_ins
+from cli.command_registry import command_names, commands_by_section, load_command
+from cli.common import exits
+from cli.ui.encoding_fallback import install_encoding_fallback
+from cli.ui.hints import ARGUMENTS_KEY, program_name, with_node, with_program_name
 from node.interpreter import single_file
 from node.startup import import_aiohttp_without_ca_bundle, permanent_objects
 
@@ -37,47 +37,47 @@ class HelpFormatter(click.HelpFormatter):
 
     def write_text(self, text: str) -> None:
         """As click."""
-        super().write_text(_tied(text))
+        super().write_text(_protect_code_spans(text))
 
     def write_dl(self, rows: Iterable[tuple[str, str]], col_max: int = 30, col_spacing: int = 2) -> None:
         """As click."""
-        super().write_dl([(name, _tied(text)) for name, text in rows], col_max, col_spacing)
+        super().write_dl([(name, _protect_code_spans(text)) for name, text in rows], col_max, col_spacing)
 
     def getvalue(self) -> str:
         """As click, with the command as it is called."""
-        return as_called(super().getvalue().translate(_UNTIED))
+        return with_program_name(super().getvalue().translate(_FROM_NONBREAKING))
 
 
-_TIED: Final = str.maketrans(
+_TO_NONBREAKING: Final = str.maketrans(
     " \n-", "\u00a0\u00a0\u2011"
 )  # click breaks lines at the first, and not at the second
-_UNTIED: Final = str.maketrans("\u00a0\u2011", " -")
+_FROM_NONBREAKING: Final = str.maketrans("\u00a0\u2011", " -")
 click.Context.formatter_class = HelpFormatter
 
 
-def _tied(text: str) -> str:
-    return re.sub(r"`[^`]{1,70}`", lambda found: found[0].translate(_TIED), text)
+def _protect_code_spans(text: str) -> str:
+    return re.sub(r"`[^`]{1,70}`", lambda found: found[0].translate(_TO_NONBREAKING), text)
 
 
-class _ReaderLeft(Exception):
+class _OutputClosed(Exception):
     """Nobody reads standard output any more."""
 
 
-class Commands(click.Group):
+class LazyCommandGroup(click.Group):
     """Commands in sections, each loaded when it is asked for."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """As click; what was typed is kept for commands that say how to go on."""
-        ctx.meta[TYPED] = tuple(args)
+        ctx.meta[ARGUMENTS_KEY] = tuple(args)
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """In the order of the help."""
-        return [name for section in listed().values() for name in section]
+        return [name for section in commands_by_section().values() for name in section]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """As click."""
-        return load(cmd_name)
+        return load_command(cmd_name)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """As click, but no command is loaded."""
@@ -85,7 +85,7 @@ class Commands(click.Group):
 
         found = [
             CompletionItem(name, help=command.get_short_help_str())
-            for section in listed().values()
+            for section in commands_by_section().values()
             for name, command in section.items()
             if name.startswith(incomplete)
         ]
@@ -99,7 +99,7 @@ class Commands(click.Group):
 
         name = args[0]
         if self.get_command(ctx, name) is None and not name.startswith("-"):
-            near = difflib.get_close_matches(name, names(), n=1)
+            near = difflib.get_close_matches(name, command_names(), n=1)
             hint = f" Did you mean {near[0]!r}?" if near else ""
             raise click.UsageError(f"No such command {name!r}.{hint}", ctx)
         return super().resolve_command(ctx, args)
@@ -110,15 +110,15 @@ class Commands(click.Group):
         try:
             return super().invoke(ctx)
         except BrokenPipeError:
-            raise _ReaderLeft from None
+            raise _OutputClosed from None
         except (click.ClickException, click.exceptions.Exit, click.Abort):
             raise
         except Exception as error:
-            return _client_error(error)
+            return _report_client_error(error)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """The sections, one after the other."""
-        for title, section in listed().items():
+        for title, section in commands_by_section().items():
             if section:
                 with formatter.section(title):
                     formatter.write_dl(
@@ -126,16 +126,16 @@ class Commands(click.Group):
                     )
 
 
-def _show_version(context: click.Context, parameter: click.Parameter, asked: bool) -> None:
-    if asked:
-        from cli.commands.version import short_text
+def _show_version(context: click.Context, parameter: click.Parameter, requested: bool) -> None:
+    if requested:
+        from cli.about.commands.version import version_line
 
-        click.echo(short_text())
+        click.echo(version_line())
         context.exit()
 
 
 @click.group(
-    cls=Commands,
+    cls=LazyCommandGroup,
     epilog=EPILOG,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
     no_args_is_help=True,
@@ -165,28 +165,28 @@ def main(arguments: Sequence[str] | None = None) -> None:
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:  # started with it closed
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - until the process ends
-    use_stand_ins()
+    install_encoding_fallback()
     try:
         status = _run(arguments)
         sys.stdout.flush()
-    except (_ReaderLeft, BrokenPipeError):
-        _write_no_more()
+    except (_OutputClosed, BrokenPipeError):
+        _discard_stdout()
         status = exits.OK
     except OSError as error:
-        status = _output_lost(error)
+        status = _report_output_error(error)
     sys.exit(status)
 
 
-def _write_no_more() -> None:
+def _discard_stdout() -> None:
     """Point stdout elsewhere, so that the interpreter's last flush is quiet."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-def _output_lost(error: OSError) -> int:
+def _report_output_error(error: OSError) -> int:
     """A full disk behind `> FILE`, mostly. Raises what is something else."""
     if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO) or error.filename is not None:
         raise error
-    _write_no_more()
+    _discard_stdout()
     click.echo(f"Error: the output cannot be written: {error.strerror}", err=True)
     return exits.NOT_OK
 
@@ -196,7 +196,7 @@ def _preload(name: str, options: Sequence[str]) -> None:
     with permanent_objects():
         if name in _CLIENT_ONLY and "--local" not in options:
             import_aiohttp_without_ca_bundle()
-        load(name)
+        load_command(name)
 
 
 def _run(arguments: Sequence[str] | None) -> int:
@@ -205,7 +205,7 @@ def _run(arguments: Sequence[str] | None) -> int:
             _preload(sys.argv[1], sys.argv[2:])
         result: Any = commands.main(
             args=None if arguments is None else list(arguments),
-            prog_name=program() if single_file() else "thaiyyal-node",
+            prog_name=program_name() if single_file() else "thaiyyal-node",
             complete_var="_THAIYYAL_NODE_COMPLETE",
             standalone_mode=False,
         )
@@ -219,16 +219,16 @@ def _run(arguments: Sequence[str] | None) -> int:
         return error.exit_code
     except SystemExit as ended:
         return ended.code if isinstance(ended.code, int) else exits.OK
-    except (_ReaderLeft, BrokenPipeError):
+    except (_OutputClosed, BrokenPipeError):
         raise
     except Exception as error:
-        return _client_error(error)
+        return _report_client_error(error)
 
 
-def _client_error(error: Exception) -> int:
+def _report_client_error(error: Exception) -> int:
     """The client's errors as one clear line; anything else is a fault of ours and keeps its traceback."""
+    from thaiyyal._transport.endpoints import CaUnreadable, ConsistencyUnknown
     from thaiyyal.client import AnswerLost, ApiError, NotDone, Unreachable, Untrusted, WaitsForAgreement
-    from thaiyyal.ways import CaUnreadable, ConsistencyUnknown
 
     if isinstance(error, UnicodeEncodeError) and "surrogates" in error.reason:
         click.echo("Error: an argument or a variable holds bytes that are not UTF-8 text", err=True)
@@ -241,7 +241,7 @@ def _client_error(error: Exception) -> int:
         )
         return exits.NOT_OK
     if isinstance(error, OSError) and not isinstance(error, CaUnreadable):
-        return _output_lost(error)
+        return _report_output_error(error)
     if isinstance(error, CaUnreadable | ConsistencyUnknown):
         click.echo(f"Error: {error}", err=True)
         return exits.USAGE
@@ -256,18 +256,20 @@ def _client_error(error: Exception) -> int:
     if isinstance(error, Unreachable):
         click.echo(f"Error: {error}", err=True)
         click.echo(
-            as_called("Start a node with `thaiyyal-node start`, or name another with --node HOST:PORT."),
+            with_program_name(
+                "Start a node with `thaiyyal-node start`, or name another with --node HOST:PORT."
+            ),
             err=True,
         )
         return exits.UNREACHABLE
     if isinstance(error, WaitsForAgreement):
-        from cli.agreements import tell_waits, what_next
+        from cli.approvals.change_request_output import next_steps_text, print_pending_approval
 
-        tell_waits(error)
-        click.echo(with_node(what_next(error)), err=True)
+        print_pending_approval(error)
+        click.echo(with_node(next_steps_text(error)), err=True)
         return exits.WAITS
     if isinstance(error, NotDone | AnswerLost):
-        from cli.output import one_line
+        from cli.ui.output import one_line
 
         click.echo(f"Error: {one_line(str(error))}", err=True)
         return exits.NOT_OK

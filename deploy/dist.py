@@ -131,7 +131,9 @@ def bill_of_materials(wheel: Path, to: Path) -> Path:
             python=tool,
         )
     document = json.loads(file.read_bytes())
-    console = runpy.run_path(str(ROOT / "node/features/about/console_packages.py"))["console_packages"]()
+    console = runpy.run_path(str(ROOT / "node/features/cluster/status/console_packages.py"))[
+        "console_packages"
+    ]()
     node = document["metadata"]["component"]
     node["purl"] = f"pkg:pypi/thaiyyal-node@{version}"
     node["hashes"] = [{"alg": "SHA-256", "content": hashlib.sha256(wheel.read_bytes()).hexdigest()}]

@@ -241,7 +241,9 @@ def _make_it_ours(tree: Path, components: list[dict[str, Any]]) -> None:
 
 
 def _licences(site: Path, components: list[dict[str, Any]]) -> str:
-    console = json.loads((site / "node/features/about/console_packages.json").read_bytes())["components"]
+    console = json.loads((site / "node/features/cluster/status/console_packages.json").read_bytes())[
+        "components"
+    ]
     lines = [
         f"Thaiyyal Node and each package of PyPI have their licence in ../{SITE}/*.dist-info.",
         "",

@@ -13,36 +13,36 @@ fencing decide what a late result is worth. Nothing here imports another package
 
 from gossip.core import Membership
 from gossip.effects import MemberEvent
+from gossip.encryption import Keyring
 from gossip.errors import GossipError, IdConflict, MetaTooLarge, SettingsInvalid, StreamFailed
 from gossip.messages import Address, Member, NodeId, State
 from gossip.meta import NodeMeta, decode_meta, encode_meta
-from gossip.seal import Keyring
-from gossip.settings import Settings
-from gossip.stats import Stats
+from gossip.settings import GossipSettings
+from gossip.stats import MembershipStats
 from gossip.stream import Streams, TcpStreams
-from gossip.table import Change, Snapshot
-from gossip.udp import Gossip, ShellStats, Status
+from gossip.table import MemberChange, MemberSnapshot
+from gossip.udp import Gossip, GossipStats, GossipStatus
 
 __all__ = [
     "Address",
-    "Change",
     "Gossip",
     "GossipError",
+    "GossipSettings",
+    "GossipStats",
+    "GossipStatus",
     "IdConflict",
     "Keyring",
     "Member",
+    "MemberChange",
     "MemberEvent",
+    "MemberSnapshot",
     "Membership",
+    "MembershipStats",
     "MetaTooLarge",
     "NodeId",
     "NodeMeta",
-    "Settings",
     "SettingsInvalid",
-    "ShellStats",
-    "Snapshot",
     "State",
-    "Stats",
-    "Status",
     "StreamFailed",
     "Streams",
     "TcpStreams",

@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-from gossip.effects import Request, Response, TableHeard
-from gossip.messages import Member, NodeId, Record, StreamMessage, Table, decode_stream, encode_stream
-from gossip.table import EMPTY, Snapshot
+from gossip.effects import Request, Response, TableSync
+from gossip.messages import Member, NodeId, StreamMessage, WireMember, WireTable, decode_stream, encode_stream
+from gossip.table import EMPTY, MemberSnapshot
 
 
 def encode(message: Request | Response) -> bytes:
     """Plaintext of a stream request or answer."""
-    return encode_stream(_to_table(message) if isinstance(message, TableHeard) else message)
+    return encode_stream(_to_table(message) if isinstance(message, TableSync) else message)
 
 
 def decode(plain: bytes) -> Request | Response:
     """Inverse of `encode`. Raises Malformed."""
     message: StreamMessage = decode_stream(plain)
-    return _from_table(message) if isinstance(message, Table) else message
+    return _from_table(message) if isinstance(message, WireTable) else message
 
 
-def _to_table(heard: TableHeard) -> Table:
-    ages = heard.snapshot.ages
+def _to_table(message: TableSync) -> WireTable:
+    ages = message.snapshot.ages
     records = tuple(
-        Record(
+        WireMember(
             row.node_id,
             row.state,
             row.incarnation,
@@ -31,12 +31,12 @@ def _to_table(heard: TableHeard) -> Table:
             row.version,
             int(ages.get(row.node_id, 0.0)),
         )
-        for row in heard.snapshot
+        for row in message.snapshot
     )
-    return Table(heard.source, heard.instance, records, heard.push)
+    return WireTable(message.source, message.instance, records, message.push)
 
 
-def _from_table(table: Table) -> TableHeard:
+def _from_table(table: WireTable) -> TableSync:
     rows: dict[NodeId, Member | None] = {}
     ages: dict[NodeId, float] = {}
     for record in table.records:
@@ -50,4 +50,4 @@ def _from_table(table: Table) -> TableHeard:
             min(record.version, record.incarnation),
         )
         ages[record.node_id] = float(record.age_s)
-    return TableHeard(table.source, table.instance, Snapshot(EMPTY, rows, ages), table.push)
+    return TableSync(table.source, table.instance, MemberSnapshot(EMPTY, rows, ages), table.push)

@@ -19,20 +19,23 @@ from typing import ClassVar
 import msgspec
 
 from gossip.broadcast import BroadcastQueue
-from gossip.distance import Distance, PlaceOf
+from gossip.dissemination import exchange_interval_s, rejoin_chance, retransmit_limit
+from gossip.distance import DistanceTracker, RegionOf
 from gossip.effects import (
-    Answer,
-    Ask,
-    AskFailed,
-    CallSeeds,
+    ContactSeeds,
     Effect,
     Established,
     Event,
     MemberEvent,
-    Send,
-    TableHeard,
+    SendDatagram,
+    SendStreamRequest,
+    SendStreamResponse,
+    StreamRequestFailed,
+    TableSync,
 )
+from gossip.encryption import OVERHEAD_BYTES
 from gossip.errors import MetaTooLarge
+from gossip.id_conflict import IdConflictCheck
 from gossip.messages import (
     ANONYMOUS,
     INCARNATION_MAX,
@@ -50,36 +53,33 @@ from gossip.messages import (
     NodeId,
     Ping,
     PingReq,
+    PushAck,
     State,
     StreamAck,
     StreamPing,
     Suspect,
-    Taken,
     Update,
     size_of,
 )
-from gossip.probing import Prober
-from gossip.rival import RivalCheck
-from gossip.seal import OVERHEAD_BYTES
-from gossip.settings import Settings
-from gossip.spread import exchange_interval_s, rejoin_chance, retransmit_limit
-from gossip.stats import Counters, Stats
+from gossip.prober import Prober
+from gossip.settings import GossipSettings
+from gossip.stats import GossipCounters, MembershipStats
 from gossip.suspicion import Suspicion, confirmations_wanted, suspicion_min_s
 from gossip.table import (
     EMPTY,
     TRANSITIONS,
-    Base,
-    Change,
+    MemberChange,
+    MemberSnapshot,
     MemberTable,
-    Snapshot,
-    describes_newer,
+    SharedMemberRows,
     is_live,
-    wins,
+    is_newer_description,
+    supersedes,
 )
 
 UNKNOWN, ALIVE, SUSPECT, DEAD, LEFT = State
 NEVER = math.inf
-_NAMING_FIELDS = ("source", "accuser", "member")
+_NODE_ID_FIELDS = ("source", "accuser", "member")
 """Where messages name who speaks, and who is spoken of."""
 
 
@@ -91,28 +91,28 @@ class Membership:
     """
 
     __slots__ = (
+        "_conflict_check",
         "_counters",
         "_distance",
         "_event_order",
         "_exchange_at",
         "_exchange_digest",
         "_exchanges_open",
-        "_exchanges_same",
+        "_excluded",
         "_gossip_at",
         "_instance",
         "_leaving",
-        "_outsiders",
         "_prober",
         "_queue",
         "_reap_at",
         "_rejoin_at",
-        "_rival",
         "_rng",
         "_settings",
         "_suspicion_heap",
         "_suspicions",
         "_table",
         "_tombstones",
+        "_unchanged_exchanges",
         "established",
         "node_id",
     )
@@ -124,13 +124,13 @@ class Membership:
         address: Address,
         meta: bytes,
         instance: int,
-        settings: Settings,
+        settings: GossipSettings,
         rng: random.Random,
-        base: Base = EMPTY,
-        place_of: PlaceOf | None = None,
+        base: SharedMemberRows = EMPTY,
+        place_of: RegionOf | None = None,
     ) -> None:
         """`instance` is a random number of this process. `place_of`: see `distance.py`. Raises MetaTooLarge."""
-        _require_meta(meta, settings)
+        _check_meta_size(meta, settings)
         self.node_id = node_id
         self.established = False
         self._instance = instance
@@ -140,11 +140,11 @@ class Membership:
         if self._table.get(node_id) is None:
             self._table.put(Member(node_id, ALIVE, 0, address, meta, instance, 0))
         self._queue = BroadcastQueue(settings.broadcasts_max)
-        self._counters = Counters()
-        self._distance = Distance(settings, place_of, meta)
+        self._counters = GossipCounters()
+        self._distance = DistanceTracker(settings, place_of, meta)
         if place_of is not None:
             for row in base.rows.values():
-                self._distance.describe(row)
+                self._distance.update_member(row)
         self._prober = Prober(
             node_id=node_id,
             instance=instance,
@@ -155,16 +155,18 @@ class Membership:
             send=self._send,
             distance=self._distance,
         )
-        self._rival = RivalCheck(node_id=node_id, instance=instance, period_s=settings.probe_period_s)
+        self._conflict_check = IdConflictCheck(
+            node_id=node_id, instance=instance, period_s=settings.probe_period_s
+        )
         self._event_order = 0
         self._leaving = False
         self._suspicions: dict[NodeId, Suspicion] = {}
         self._suspicion_heap: list[tuple[float, NodeId]] = []  # may hold outdated entries
         self._tombstones: dict[NodeId, float] = {}  # since when
-        self._outsiders: set[NodeId] = set()
+        self._excluded: set[NodeId] = set()
         self._exchanges_open = 0
         self._exchange_digest = 0  # of the table, when an exchange was due last
-        self._exchanges_same = 0  # how many were due since that has changed
+        self._unchanged_exchanges = 0  # how many were due since that has changed
         self._gossip_at = self._exchange_at = self._rejoin_at = self._reap_at = NEVER
 
     # What may be read.
@@ -196,7 +198,7 @@ class Membership:
         return self._table.digest
 
     @property
-    def totals(self) -> Counters:
+    def totals(self) -> GossipCounters:
         """The running totals. To be read only."""
         return self._counters
 
@@ -212,12 +214,12 @@ class Membership:
         """To a member that stands elsewhere, once a probe of it was answered."""
         return self._distance.round_trip_s(node_id)
 
-    def members(self, now: float) -> Snapshot:
+    def members(self, now: float) -> MemberSnapshot:
         """All rows, tombstones included."""
         return self._table.snapshot({node_id: now - since for node_id, since in self._tombstones.items()})
 
-    def stats(self) -> Stats:
-        return Stats(
+    def stats(self) -> MembershipStats:
+        return MembershipStats(
             live=self._table.live_count,
             suspect=len(self._suspicions),
             tombstones=len(self._tombstones),
@@ -243,13 +245,13 @@ class Membership:
         prober = self._prober
         first = min(
             prober.probe_at,
-            prober.far.due_at,
+            prober.remote.due_at,
             prober.relay_deadline,
             self._gossip_at,
             self._exchange_at,
             self._rejoin_at,
             self._reap_at,
-            self._rival.next_ping_at,
+            self._conflict_check.next_ping_at,
         )
         if self._suspicion_heap and self._suspicion_heap[0][0] < first:
             first = self._suspicion_heap[0][0]
@@ -260,7 +262,7 @@ class Membership:
     def handle(self, now: float, message: Event, source: Address | None = None) -> list[Effect]:
         """Take one message in. `source` is where a datagram came from; None for streams."""
         effects: list[Effect] = []
-        if self._outsiders and self._is_of_outsider(message):
+        if self._excluded and self._involves_excluded(message):
             self._counters.outsiders += 1
             return effects
         self._HANDLERS[type(message)](self, now, message, source, effects)
@@ -273,12 +275,12 @@ class Membership:
         if deadline is None or now < deadline:
             return effects
         if now - deadline > self._settings.stall_s:
-            self._forgive_stall(now - deadline)
+            self._compensate_for_stall(now - deadline)
         self._prober.end_relays(now, effects)
         if now >= self._prober.probe_at:
             self._probe(now, effects)
-        if now >= self._prober.far.due_at:
-            for accused in self._prober.advance_far(now, effects):
+        if now >= self._prober.remote.due_at:
+            for accused in self._prober.advance_remote(now, effects):
                 self._accuse(now, accused, effects)
         self._end_suspicions(now, effects)
         if now >= self._gossip_at:
@@ -286,11 +288,11 @@ class Membership:
         if now >= self._exchange_at:
             self._exchange(now, effects)
         if now >= self._rejoin_at:
-            self._call_the_lost(now, effects)
+            self._attempt_rejoin(now, effects)
         if now >= self._reap_at:
             self._reap(now)
-        if now >= self._rival.next_ping_at:
-            self._press_rival(now, effects)
+        if now >= self._conflict_check.next_ping_at:
+            self._advance_conflict_check(now, effects)
         return effects
 
     def establish(self, now: float) -> list[Effect]:
@@ -306,11 +308,11 @@ class Membership:
         """Spread new metadata or a new address of ours, under a new incarnation. Raises MetaTooLarge."""
         me = self.me
         meta = me.meta if meta is None else meta
-        _require_meta(meta, self._settings)
+        _check_meta_size(meta, self._settings)
         effects: list[Effect] = []
         if self._leaving or (meta == me.meta and address in (None, me.address)):
             return effects
-        self._describe_anew(now, me.incarnation + 1, effects, meta=meta, address=address or me.address)
+        self._announce_self(now, me.incarnation + 1, effects, meta=meta, address=address or me.address)
         return effects
 
     def leave(self, now: float) -> list[Effect]:
@@ -320,7 +322,7 @@ class Membership:
             return effects
         self._leaving = True
         me = self.me
-        self._become(now, me, msgspec.structs.replace(me, state=LEFT), effects)
+        self._update_member(now, me, msgspec.structs.replace(me, state=LEFT), effects)
         if self.established:
             self._enqueue(now, Left(self.node_id, me.incarnation))
             self._gossip_at = now
@@ -332,40 +334,45 @@ class Membership:
         """Somebody has decided that this node is no member any more: nothing counts from now on that it says, or that
         is said of it. Each member has to be told so by itself: nothing is spread."""
         effects: list[Effect] = []
-        if node_id == self.node_id or node_id in self._outsiders:
+        if node_id == self.node_id or node_id in self._excluded:
             return effects
-        self._outsiders.add(node_id)
+        self._excluded.add(node_id)
         self._queue.drop(node_id)
-        held = self._table.get(node_id)
-        if held is not None and held.state is not LEFT:
-            self._become(now, held, msgspec.structs.replace(held, state=LEFT), effects)
+        current = self._table.get(node_id)
+        if current is not None and current.state is not LEFT:
+            self._update_member(now, current, msgspec.structs.replace(current, state=LEFT), effects)
         return effects
 
-    def doubt(self, now: float, node_id: NodeId) -> list[Effect]:
+    def probe_soon(self, now: float, node_id: NodeId) -> list[Effect]:
         """The owner has lost touch with this member: it is the next to be probed."""
         effects: list[Effect] = []
-        self._prober.doubt(now, node_id, effects)
+        self._prober.probe_soon(now, node_id, effects)
         return effects
 
-    def greet(self, now: float, node_id: NodeId) -> list[Effect]:
+    def on_reconnected(self, now: float, node_id: NodeId) -> list[Effect]:
         """The owner is in touch with this member again. If it stands elsewhere and is held dead or suspect, a cut has
         ended: it hears that at once, and the two sides need not wait for a call by chance."""
         effects: list[Effect] = []
         row = self._table.get(node_id)
-        if row is None or self._distance.place(node_id) is None or not self.established or self._leaving:
+        if (
+            row is None
+            or self._distance.remote_region(node_id) is None
+            or not self.established
+            or self._leaving
+        ):
             return effects
         if row.state is DEAD:
-            self._ask_compare(row.address, effects)
+            self._request_compare(row.address, effects)
         elif row.state is SUSPECT:
             self._send(row.address, (Suspect(ANONYMOUS, node_id, row.incarnation),), effects)
         return effects
 
-    def is_outsider(self, node_id: NodeId) -> bool:
+    def is_excluded(self, node_id: NodeId) -> bool:
         """Was it shut out? Then a request of its by stream is not to be handled, for it would have an answer."""
-        return node_id in self._outsiders
+        return node_id in self._excluded
 
-    def _is_of_outsider(self, message: Event) -> bool:
-        return any(getattr(message, field, None) in self._outsiders for field in _NAMING_FIELDS)
+    def _involves_excluded(self, message: Event) -> bool:
+        return any(getattr(message, field, None) in self._excluded for field in _NODE_ID_FIELDS)
 
     def open_exchange(self) -> Compare:
         """The request that starts an exchange, or a join; its answer or its failure is to be handled."""
@@ -384,7 +391,7 @@ class Membership:
 
     def _accuse(self, now: float, accused: Member, effects: list[Effect]) -> None:
         accusation = Suspect(self.node_id, accused.node_id, accused.incarnation)
-        if self._hear_suspect(now, accusation, effects):
+        if self._apply_suspect(now, accusation, effects):
             self._counters.accusations += 1
 
     def _on_ping(self, now: float, m: Ping, source: Address | None, effects: list[Effect]) -> None:
@@ -393,7 +400,7 @@ class Membership:
             self._counters.misaddressed += 1
             return
         if m.source == self.node_id and m.instance != self._instance:
-            self._tell_conflict(now, source, effects)
+            self._report_conflict(now, source, effects)
         self._send(source, (Ack(m.seq, self.node_id, self._instance),), effects)
 
     def _on_ping_req(self, now: float, m: PingReq, source: Address | None, effects: list[Effect]) -> None:
@@ -402,7 +409,7 @@ class Membership:
 
     def _on_ack(self, now: float, m: Ack, source: Address | None, effects: list[Effect]) -> None:
         if not self._prober.on_ack(now, m, effects):
-            self._hear_rival(now, m.seq, m.source, m.instance, effects)
+            self._on_conflict_ack(now, m.seq, m.source, m.instance, effects)
 
     def _on_nack(self, now: float, m: Nack, source: Address | None, effects: list[Effect]) -> None:
         self._prober.on_nack(m)
@@ -413,18 +420,18 @@ class Membership:
         # Asked of somebody else: answer nevertheless with our own name, the asker then sees the mistake.
         if m.target != self.node_id:
             self._counters.misaddressed += 1
-        effects.append(Answer(StreamAck(m.seq, self.node_id, self._instance)))
+        effects.append(SendStreamResponse(StreamAck(m.seq, self.node_id, self._instance)))
 
     def _on_stream_ack(self, now: float, m: StreamAck, source: Address | None, effects: list[Effect]) -> None:
         if not self._prober.on_stream_ack(now, m, effects):
-            self._hear_rival(now, m.seq, m.source, m.instance, effects)
+            self._on_conflict_ack(now, m.seq, m.source, m.instance, effects)
 
-    def _forgive_stall(self, by_s: float) -> None:
+    def _compensate_for_stall(self, by_s: float) -> None:
         """We did not run for `by_s` (paused, swapped, blocked). What we did not hear meanwhile says nothing
         about others, so every judgement gets that time added. Not in the papers: a process that was paused
         finds all its deadlines past, and would accuse and bury before it reads what waits in its socket."""
         self._counters.stalls += 1
-        self._prober.forgive(by_s)
+        self._prober.compensate_for_stall(by_s)
         for suspicion in self._suspicions.values():
             suspicion.delay(by_s)
         self._suspicion_heap = [(deadline + by_s, node_id) for deadline, node_id in self._suspicion_heap]
@@ -432,56 +439,62 @@ class Membership:
     # Claims.
 
     def _on_alive(self, now: float, m: Alive, source: Address | None, effects: list[Effect]) -> None:
-        self._hear_alive(now, m, effects)
+        self._apply_alive(now, m, effects)
 
-    def _hear_alive(self, now: float, m: Alive, effects: list[Effect]) -> None:
+    def _apply_alive(self, now: float, m: Alive, effects: list[Effect]) -> None:
         """State and description are two claims: an `Alive` that an accusation overtook still tells where the
         accused is. An `Alive` that wins is the newer description as well (`version <= incarnation`)."""
         if m.member == self.node_id:
-            self._hear_of_me_alive(now, m, effects)
+            self._apply_alive_about_self(now, m, effects)
             return
-        held = self._table.get(m.member)
-        if held is None and self._is_full():
+        current = self._table.get(m.member)
+        if current is None and self._is_full():
             return
-        if wins(held, ALIVE, m.incarnation):
+        if supersedes(current, ALIVE, m.incarnation):
             row = Member(m.member, ALIVE, m.incarnation, m.address, m.meta, m.instance, m.incarnation)
-        elif held is not None and describes_newer(m.incarnation, m.instance, held):
-            row = Member(m.member, held.state, held.incarnation, m.address, m.meta, m.instance, m.incarnation)
+        elif current is not None and is_newer_description(m.incarnation, m.instance, current):
+            row = Member(
+                m.member, current.state, current.incarnation, m.address, m.meta, m.instance, m.incarnation
+            )
         else:
             return
-        self._become(now, held, row, effects)
+        self._update_member(now, current, row, effects)
         if row.state is ALIVE:  # else the accusation is what must spread
             self._enqueue(now, m)
 
     def _on_suspect(self, now: float, m: Suspect, source: Address | None, effects: list[Effect]) -> None:
-        self._hear_suspect(now, m, effects)
+        self._apply_suspect(now, m, effects)
 
-    def _hear_suspect(self, now: float, m: Suspect, effects: list[Effect], *, buried: bool = False) -> bool:
+    def _apply_suspect(
+        self, now: float, m: Suspect, effects: list[Effect], *, reported_dead: bool = False
+    ) -> bool:
         """Accuse, or count a confirmation. `buried`: somebody holds the member dead already."""
         if m.member == self.node_id:
             self._refute(now, m.incarnation, effects)
             return False
-        held = self._table.get(m.member)
-        if held is None or not held.address.host:  # nobody, or a tombstone of which no more was ever heard
+        current = self._table.get(m.member)
+        if (
+            current is None or not current.address.host
+        ):  # nobody, or a tombstone of which no more was ever heard
             return False
-        if wins(held, SUSPECT, m.incarnation):
-            row = msgspec.structs.replace(held, state=SUSPECT, incarnation=m.incarnation)
-            self._become(now, held, row, effects)
+        if supersedes(current, SUSPECT, m.incarnation):
+            row = msgspec.structs.replace(current, state=SUSPECT, incarnation=m.incarnation)
+            self._update_member(now, current, row, effects)
             self._open_suspicion(now, m)
-            news = True
+            is_new = True
         else:
-            news = self._confirm_suspicion(held, m)
+            is_new = self._confirm_suspicion(current, m)
         suspicion = self._suspicions.get(m.member)
-        if buried and suspicion is not None and m.incarnation == suspicion.incarnation:
-            suspicion.hasten()
+        if reported_dead and suspicion is not None and m.incarnation == suspicion.incarnation:
+            suspicion.shorten_to_minimum()
             heapq.heappush(self._suspicion_heap, (suspicion.deadline, m.member))
-        if news:
+        if is_new:
             self._enqueue(now, m)
-        return news
+        return is_new
 
-    def _confirm_suspicion(self, held: Member, m: Suspect) -> bool:
+    def _confirm_suspicion(self, current: Member, m: Suspect) -> bool:
         suspicion = self._suspicions.get(m.member)
-        if suspicion is None or m.incarnation != held.incarnation or m.accuser == ANONYMOUS:
+        if suspicion is None or m.incarnation != current.incarnation or m.accuser == ANONYMOUS:
             return False
         if not suspicion.confirm(m.accuser):
             return False
@@ -500,7 +513,7 @@ class Membership:
             max_s=min_s * settings.suspicion_max_mult,
         )
         self._suspicions[m.member] = suspicion
-        self._prober.stir(now)
+        self._prober.wake(now)
         heapq.heappush(self._suspicion_heap, (suspicion.deadline, m.member))
 
     def _end_suspicions(self, now: float, effects: list[Effect]) -> None:
@@ -510,27 +523,27 @@ class Membership:
             suspicion = self._suspicions.get(node_id)
             if suspicion is not None and suspicion.deadline <= now:
                 self._counters.buried += 1
-                self._hear_dead(now, Dead(self.node_id, node_id, suspicion.incarnation), effects)
+                self._apply_dead(now, Dead(self.node_id, node_id, suspicion.incarnation), effects)
 
     def _on_dead(self, now: float, m: Dead, source: Address | None, effects: list[Effect]) -> None:
-        self._hear_dead(now, m, effects)
+        self._apply_dead(now, m, effects)
 
-    def _hear_dead(self, now: float, m: Dead, effects: list[Effect]) -> None:
+    def _apply_dead(self, now: float, m: Dead, effects: list[Effect]) -> None:
         if m.member == self.node_id:
             self._refute(now, m.incarnation, effects)
-        elif self._claim_gone(now, m.member, DEAD, m.incarnation, effects):
+        elif self._apply_departure(now, m.member, DEAD, m.incarnation, effects):
             self._enqueue(now, m)
 
     def _on_left(self, now: float, m: Left, source: Address | None, effects: list[Effect]) -> None:
-        self._hear_left(now, m, effects)
+        self._apply_left(now, m, effects)
 
-    def _hear_left(self, now: float, m: Left, effects: list[Effect]) -> None:
+    def _apply_left(self, now: float, m: Left, effects: list[Effect]) -> None:
         if m.member == self.node_id:
             self._refute(now, m.incarnation, effects)
-        elif self._claim_gone(now, m.member, LEFT, m.incarnation, effects):
+        elif self._apply_departure(now, m.member, LEFT, m.incarnation, effects):
             self._enqueue(now, m)
 
-    def _claim_gone(
+    def _apply_departure(
         self,
         now: float,
         node_id: NodeId,
@@ -539,41 +552,47 @@ class Membership:
         effects: list[Effect],
         described: Member | None = None,
     ) -> bool:
-        held = self._table.get(node_id)
-        if not wins(held, state, incarnation) or (held is None and self._is_full()):
+        current = self._table.get(node_id)
+        if not supersedes(current, state, incarnation) or (current is None and self._is_full()):
             return False
-        known = described or held
+        known = described or current
         if known is None:  # nothing but a tombstone: where it was is not known
             row = Member(node_id, state, incarnation, Address("", 0), b"", 0, 0)
         else:
             row = msgspec.structs.replace(known, state=state, incarnation=incarnation)
-        self._become(now, held, row, effects)
+        self._update_member(now, current, row, effects)
         return True
 
-    def _become(self, now: float, held: Member | None, row: Member, effects: list[Effect]) -> None:
+    def _update_member(self, now: float, current: Member | None, row: Member, effects: list[Effect]) -> None:
         """Change one row, and all that hangs on it: suspicion, tombstone, probe list, events."""
         node_id, state = row.node_id, row.state
-        before = UNKNOWN if held is None else held.state
+        before = UNKNOWN if current is None else current.state
         self._table.put(row)
-        if node_id != self.node_id and (held is None or held.meta != row.meta or not held.address.host):
-            self._distance.describe(row)
-        if held is not None and before is SUSPECT and (state, held.incarnation) != (SUSPECT, row.incarnation):
+        if node_id != self.node_id and (
+            current is None or current.meta != row.meta or not current.address.host
+        ):
+            self._distance.update_member(row)
+        if (
+            current is not None
+            and before is SUSPECT
+            and (state, current.incarnation) != (SUSPECT, row.incarnation)
+        ):
             self._suspicions.pop(node_id, None)
         if state is DEAD or state is LEFT:
-            self._bury(now, node_id)
+            self._add_tombstone(now, node_id)
         elif before is DEAD or before is LEFT:
             del self._tombstones[node_id]
-        if held is None:
+        if current is None:
             self._prober.order.add(node_id)
         changes = TRANSITIONS[before, state].changes
-        if held is not None and before is state:
-            described_anew = (held.address, held.meta) != (row.address, row.meta)
-            changes = (Change.UPDATED,) if described_anew and is_live(row) else ()
+        if current is not None and before is state:
+            description_changed = (current.address, current.meta) != (row.address, row.meta)
+            changes = (MemberChange.UPDATED,) if description_changed and is_live(row) else ()
         for change in changes:
             self._event_order += 1
             effects.append(MemberEvent(self._event_order, change, row))
 
-    def _bury(self, now: float, node_id: NodeId) -> None:
+    def _add_tombstone(self, now: float, node_id: NodeId) -> None:
         self._tombstones.setdefault(node_id, now)
         if len(self._tombstones) > self._settings.tombstones_max:
             self._forget(min(self._tombstones, key=self._tombstones.__getitem__))
@@ -606,45 +625,49 @@ class Membership:
             self._counters.refutations += 1
             self._prober.awareness.apply(1)
         me = self.me
-        self._describe_anew(
+        self._announce_self(
             now, min(incarnation + 1, INCARNATION_MAX), effects, meta=me.meta, address=me.address
         )
 
-    def _describe_anew(
+    def _announce_self(
         self, now: float, incarnation: int, effects: list[Effect], *, meta: bytes, address: Address
     ) -> None:
         row = Member(self.node_id, ALIVE, incarnation, address, meta, self._instance, incarnation)
-        self._become(now, self.me, row, effects)
+        self._update_member(now, self.me, row, effects)
         if self.established:
             self._enqueue(now, Alive(self.node_id, incarnation, address, meta, self._instance))
 
-    def _hear_of_me_alive(self, now: float, m: Alive, effects: list[Effect]) -> None:
+    def _apply_alive_about_self(self, now: float, m: Alive, effects: list[Effect]) -> None:
         """An echo, an earlier life of ours, or somebody else under our id."""
         if m.instance == self._instance or m.incarnation < self.me.incarnation or self._leaving:
             return
         if m.address == self.me.address:  # nobody else can be bound to it: an earlier life
             self._refute(now, m.incarnation, effects)
         else:
-            self._challenge(now, m.address, m.incarnation, effects)
+            self._start_conflict_check(now, m.address, m.incarnation, effects)
 
-    def _challenge(self, now: float, address: Address, incarnation: int, effects: list[Effect]) -> None:
+    def _start_conflict_check(
+        self, now: float, address: Address, incarnation: int, effects: list[Effect]
+    ) -> None:
         """Find out whether a process that lives has our id."""
         seq = self._prober.next_seq()
-        self._rival.open(now, address, incarnation=incarnation, seq=seq, effects=effects)
+        self._conflict_check.open(now, address, incarnation=incarnation, seq=seq, effects=effects)
 
-    def _press_rival(self, now: float, effects: list[Effect]) -> None:
-        if self._rival.press(now, effects):  # silent: the address is an old one of ours
-            self._refute(now, self._rival.incarnation, effects)
+    def _advance_conflict_check(self, now: float, effects: list[Effect]) -> None:
+        if self._conflict_check.advance(now, effects):  # silent: the address is an old one of ours
+            self._refute(now, self._conflict_check.incarnation, effects)
             if not self.established:
                 self._establish(now, effects)
 
-    def _hear_rival(self, now: float, seq: int, source: NodeId, instance: int, effects: list[Effect]) -> None:
-        theirs = self._rival.answered(seq, source, instance)
+    def _on_conflict_ack(
+        self, now: float, seq: int, source: NodeId, instance: int, effects: list[Effect]
+    ) -> None:
+        theirs = self._conflict_check.on_ack(seq, source, instance)
         if theirs is not None:
-            self._tell_conflict(now, theirs, effects)
+            self._report_conflict(now, theirs, effects)
 
-    def _tell_conflict(self, now: float, theirs: Address, effects: list[Effect]) -> None:
-        self._rival.tell(
+    def _report_conflict(self, now: float, theirs: Address, effects: list[Effect]) -> None:
+        self._conflict_check.report(
             now, ours=self.me.address, theirs=theirs, established=self.established, effects=effects
         )
 
@@ -656,19 +679,19 @@ class Membership:
             return
         self._gossip_at = now + self._settings.gossip_period_s
         targets = self._table.pick(
-            self._rng, self._settings.gossip_fanout, lambda node_id: self._is_told(now, node_id)
+            self._rng, self._settings.gossip_fanout, lambda node_id: self._is_gossip_target(now, node_id)
         )
         if not targets:  # alone; whoever comes gets the whole table, and its coming starts the gossip again
             self._gossip_at = NEVER
         for node_id in targets:
             row = self._table.get(node_id)
             assert row is not None
-            updates = self._take(0)
+            updates = self._take_updates(0)
             if not updates:
                 return
-            effects.append(Send(row.address, tuple(updates)))
+            effects.append(SendDatagram(row.address, tuple(updates)))
 
-    def _is_told(self, now: float, node_id: NodeId) -> bool:
+    def _is_gossip_target(self, now: float, node_id: NodeId) -> bool:
         row = self._table.get(node_id)
         if row is None or node_id == self.node_id or row.state is LEFT:
             return False
@@ -685,75 +708,79 @@ class Membership:
 
     def _send(self, address: Address, messages: tuple[DatagramMessage, ...], effects: list[Effect]) -> None:
         if len(self._queue):
-            messages += tuple(self._take(sum(size_of(message) for message in messages)))
-        effects.append(Send(address, messages))
+            messages += tuple(self._take_updates(sum(size_of(message) for message in messages)))
+        effects.append(SendDatagram(address, messages))
 
-    def _take(self, used_bytes: int) -> list[Update]:
+    def _take_updates(self, used_bytes: int) -> list[Update]:
         settings = self._settings
-        room = settings.datagram_bytes_max - OVERHEAD_BYTES - LIST_HEADER_BYTES - used_bytes
+        available_bytes = settings.datagram_bytes_max - OVERHEAD_BYTES - LIST_HEADER_BYTES - used_bytes
         limit = retransmit_limit(settings.retransmit_mult, self._table.live_count, settings.retransmit_min)
-        return self._queue.take(room, limit)
+        return self._queue.take(available_bytes, limit)
 
     def _exchange(self, now: float, effects: list[Effect]) -> None:
-        self._exchange_at = self._in_phase(now, self._exchange_interval_s())
+        self._exchange_at = self._aligned_deadline(now, self._exchange_interval_s())
         digest, one_in = self._table.digest, self._settings.rest_exchanges
-        self._exchanges_same = self._exchanges_same + 1 if digest == self._exchange_digest else 0
+        self._unchanged_exchanges = self._unchanged_exchanges + 1 if digest == self._exchange_digest else 0
         self._exchange_digest = digest
-        if self._exchanges_same > one_in and self._exchanges_same % one_in:
+        if self._unchanged_exchanges > one_in and self._unchanged_exchanges % one_in:
             return
         for node_id in self._table.pick(self._rng, 1, self._is_live_other):
             row = self._table.get(node_id)
             assert row is not None
-            self._ask_compare(row.address, effects)
+            self._request_compare(row.address, effects)
 
-    def _call_the_lost(self, now: float, effects: list[Effect]) -> None:
+    def _attempt_rejoin(self, now: float, effects: list[Effect]) -> None:
         """Call a dead member or the seeds: they may be the other side of a partition that has ended."""
         pause_s = self._settings.rejoin_period_s * (0.8 + 0.4 * self._rng.random())
-        self._rejoin_at = self._in_phase(now, pause_s)
+        self._rejoin_at = self._aligned_deadline(now, pause_s)
         live = self._table.live_count
         lost = len(self._tombstones)
         if self._rng.random() < rejoin_chance(lost=lost, live=live):
             node_id = self._rng.choice(list(self._tombstones))
             row = self._table.get(node_id)
             if row is not None and row.state is DEAD and row.address.host:
-                self._ask_compare(row.address, effects)
+                self._request_compare(row.address, effects)
         if self._rng.random() < rejoin_chance(lost=4, live=live):
-            effects.append(CallSeeds())
+            effects.append(ContactSeeds())
 
-    def _in_phase(self, now: float, pause_s: float) -> float:
+    def _aligned_deadline(self, now: float, pause_s: float) -> float:
         """About so much later, with a probe."""
-        at = self._settings.in_phase(now + pause_s, self._settings.rest_periods)
+        at = self._settings.align_to_phase(now + pause_s, self._settings.rest_periods)
         return at if at > now else now + pause_s
 
-    def _ask_compare(self, address: Address, effects: list[Effect]) -> None:
+    def _request_compare(self, address: Address, effects: list[Effect]) -> None:
         if self._exchanges_open >= self._settings.exchanges_max:
             self._counters.exchanges_refused += 1
             return
-        effects.append(Ask(address, self.open_exchange()))
+        effects.append(SendStreamRequest(address, self.open_exchange()))
 
     def _on_compare(self, now: float, m: Compare, source: Address | None, effects: list[Effect]) -> None:
         if m.digest == self._table.digest and self.established:
-            effects.append(Answer(InSync(self.node_id, self._instance)))
+            effects.append(SendStreamResponse(InSync(self.node_id, self._instance)))
         else:
-            effects.append(Answer(TableHeard(self.node_id, self._instance, self._claimed_rows(now))))
+            effects.append(
+                SendStreamResponse(TableSync(self.node_id, self._instance, self._shared_rows(now)))
+            )
 
     def _on_in_sync(self, now: float, m: InSync, source: Address | None, effects: list[Effect]) -> None:
         self._exchanges_open = max(0, self._exchanges_open - 1)
         self._join_through(now, m.source, m.instance, source, effects)
 
-    def _on_taken(self, now: float, m: Taken, source: Address | None, effects: list[Effect]) -> None:
+    def _on_push_ack(self, now: float, m: PushAck, source: Address | None, effects: list[Effect]) -> None:
         self._exchanges_open = max(0, self._exchanges_open - 1)
         if m.alive is not None:
-            self._hear_alive(now, m.alive, effects)
+            self._apply_alive(now, m.alive, effects)
 
-    def _on_ask_failed(self, now: float, m: AskFailed, source: Address | None, effects: list[Effect]) -> None:
+    def _on_request_failed(
+        self, now: float, m: StreamRequestFailed, source: Address | None, effects: list[Effect]
+    ) -> None:
         if isinstance(m.request, StreamPing):  # its probe ends by its own deadline
             return
         self._exchanges_open = max(0, self._exchanges_open - 1)
-        self._exchanges_same = 0  # the next one is not left out
+        self._unchanged_exchanges = 0  # the next one is not left out
         self._counters.exchanges_failed += 1
 
-    def _on_table(self, now: float, m: TableHeard, source: Address | None, effects: list[Effect]) -> None:
+    def _on_table(self, now: float, m: TableSync, source: Address | None, effects: list[Effect]) -> None:
         if m.push:
             self._on_push(now, m, effects)
             return
@@ -763,22 +790,24 @@ class Membership:
         self._join_through(now, m.source, m.instance, source, effects)
         if not self.established or source is None or m.source == self.node_id:
             return
-        lacking = self._lacking(now, m.snapshot)
-        if len(lacking):
+        missing = self._rows_to_push(now, m.snapshot)
+        if len(missing):
             self._exchanges_open += 1
-            effects.append(Ask(source, TableHeard(self.node_id, self._instance, lacking, push=True)))
+            effects.append(
+                SendStreamRequest(source, TableSync(self.node_id, self._instance, missing, push=True))
+            )
 
-    def _on_push(self, now: float, m: TableHeard, effects: list[Effect]) -> None:
+    def _on_push(self, now: float, m: TableSync, effects: list[Effect]) -> None:
         self._merge(now, m.snapshot, effects)
         me = self.me
         if self.established and not self._leaving:
             alive = Alive(me.node_id, me.incarnation, me.address, me.meta, me.instance)
-            effects.append(Answer(Taken(self.node_id, self._instance, alive)))
+            effects.append(SendStreamResponse(PushAck(self.node_id, self._instance, alive)))
             return
-        effects.append(Answer(Taken(self.node_id, self._instance)))
+        effects.append(SendStreamResponse(PushAck(self.node_id, self._instance)))
         pusher = m.snapshot.get(m.source)
         if pusher is not None and not self.established:  # somebody is there: join through it, now
-            self._ask_compare(pusher.address, effects)
+            self._request_compare(pusher.address, effects)
 
     def _join_through(
         self, now: float, member: NodeId, instance: int, address: Address | None, effects: list[Effect]
@@ -786,13 +815,13 @@ class Membership:
         """A member answered: announce ourselves, unless our id is taken or that is being found out."""
         if member == self.node_id:
             if instance != self._instance and address is not None:
-                self._challenge(now, address, self.me.incarnation, effects)
+                self._start_conflict_check(now, address, self.me.incarnation, effects)
             return
-        if not self.established and not self._rival.is_open:
+        if not self.established and not self._conflict_check.is_open:
             self._establish(now, effects)
 
     def _establish(self, now: float, effects: list[Effect]) -> None:
-        if self._rival.refused or self._leaving:
+        if self._conflict_check.refused or self._leaving:
             return
         self.established = True
         effects.append(Established())
@@ -802,26 +831,26 @@ class Membership:
         self._rejoin_at = now + rng.random() * settings.rejoin_period_s
         self._enqueue(now, Alive(me.node_id, me.incarnation, me.address, me.meta, me.instance))
 
-    def _merge(self, now: float, heard: Snapshot, effects: list[Effect]) -> None:
+    def _merge(self, now: float, remote: MemberSnapshot, effects: list[Effect]) -> None:
         """Take in the rows of another table. They are hearsay: an accusation among them counts for nobody's
         confirmation, and one held dead there is only suspected here, so that it can refute (memberlist)."""
-        for node_id in heard.candidates(self._table):
-            row = heard.get(node_id)
-            if row is None or node_id in self._outsiders:
+        for node_id in remote.candidates(self._table):
+            row = remote.get(node_id)
+            if row is None or node_id in self._excluded:
                 continue
             if node_id == self.node_id:
                 self._merge_me(now, row, effects)
             elif is_live(row):
-                self._hear_alive(now, _claim_of(row), effects)
+                self._apply_alive(now, _alive_message_for(row), effects)
                 if row.state is SUSPECT:
-                    self._hear_suspect(now, Suspect(ANONYMOUS, node_id, row.incarnation), effects)
+                    self._apply_suspect(now, Suspect(ANONYMOUS, node_id, row.incarnation), effects)
             elif row.state is DEAD and is_live(self._table.get(node_id)):
                 if row.address.host:
-                    self._hear_alive(now, _claim_of(row), effects)
+                    self._apply_alive(now, _alive_message_for(row), effects)
                 accusation = Suspect(ANONYMOUS, node_id, row.incarnation)
-                self._hear_suspect(now, accusation, effects, buried=True)
+                self._apply_suspect(now, accusation, effects, reported_dead=True)
             else:
-                self._merge_gone(now, row, heard.ages.get(node_id, 0.0), effects)
+                self._merge_tombstone(now, row, remote.ages.get(node_id, 0.0), effects)
 
     def _merge_me(self, now: float, row: Member, effects: list[Effect]) -> None:
         if row.instance == self._instance or not is_live(row):
@@ -829,20 +858,22 @@ class Membership:
                 self._refute(now, row.incarnation, effects)
         else:
             claim = Alive(row.node_id, row.incarnation, row.address, row.meta, row.instance)
-            self._hear_of_me_alive(now, claim, effects)
+            self._apply_alive_about_self(now, claim, effects)
 
-    def _merge_gone(self, now: float, row: Member, age_s: float, effects: list[Effect]) -> None:
+    def _merge_tombstone(self, now: float, row: Member, age_s: float, effects: list[Effect]) -> None:
         """A tombstone keeps its age on the way, or members would tell each other of the dead for ever."""
         if age_s >= self._settings.tombstone_s:
             return
-        held = self._table.get(row.node_id)
-        described = row if held is None or describes_newer(row.version, row.instance, held) else held
-        if self._claim_gone(now, row.node_id, row.state, row.incarnation, effects, described):
+        current = self._table.get(row.node_id)
+        described = (
+            row if current is None or is_newer_description(row.version, row.instance, current) else current
+        )
+        if self._apply_departure(now, row.node_id, row.state, row.incarnation, effects, described):
             self._tombstones[row.node_id] = min(self._tombstones[row.node_id], now - age_s)
             if row.state is LEFT:
                 self._enqueue(now, Left(row.node_id, row.incarnation))
 
-    def _lacking(self, now: float, theirs: Snapshot) -> Snapshot:
+    def _rows_to_push(self, now: float, theirs: MemberSnapshot) -> MemberSnapshot:
         """Our rows that would change their table."""
         rows: dict[NodeId, Member | None] = {}
         for node_id in theirs.candidates(self._table):
@@ -850,14 +881,14 @@ class Membership:
             if mine is None:
                 continue
             other = theirs.get(node_id)
-            if wins(other, mine.state, mine.incarnation) or (
-                other is None or describes_newer(mine.version, mine.instance, other)
+            if supersedes(other, mine.state, mine.incarnation) or (
+                other is None or is_newer_description(mine.version, mine.instance, other)
             ):
                 rows[node_id] = mine
         ages = {node_id: now - since for node_id, since in self._tombstones.items() if node_id in rows}
-        return Snapshot(EMPTY, rows, ages)
+        return MemberSnapshot(EMPTY, rows, ages)
 
-    def _claimed_rows(self, now: float) -> Snapshot:
+    def _shared_rows(self, now: float) -> MemberSnapshot:
         """The whole table; before we are established, without ourselves."""
         snapshot = self.members(now)
         return snapshot if self.established else snapshot.without(self.node_id)
@@ -905,18 +936,18 @@ class Membership:
         StreamAck: _on_stream_ack,
         Compare: _on_compare,
         InSync: _on_in_sync,
-        TableHeard: _on_table,
-        Taken: _on_taken,
-        AskFailed: _on_ask_failed,
+        TableSync: _on_table,
+        PushAck: _on_push_ack,
+        StreamRequestFailed: _on_request_failed,
     }
 
 
-def _claim_of(row: Member) -> Alive:
+def _alive_message_for(row: Member) -> Alive:
     """What the member itself said last, as far as the row's holder knows."""
     return Alive(row.node_id, row.version, row.address, row.meta, row.instance)
 
 
-def _require_meta(meta: bytes, settings: Settings) -> None:
+def _check_meta_size(meta: bytes, settings: GossipSettings) -> None:
     if len(meta) > settings.meta_bytes_max:
         raise MetaTooLarge(
             f"metadata has {len(meta)} bytes, at most {settings.meta_bytes_max} are spread; "

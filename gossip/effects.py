@@ -15,52 +15,52 @@ from gossip.messages import (
     InSync,
     Member,
     NodeId,
+    PushAck,
     StreamAck,
     StreamPing,
-    Taken,
     Update,
 )
-from gossip.table import Change, Snapshot
+from gossip.table import MemberChange, MemberSnapshot
 
 
-class TableHeard(Struct, frozen=True, gc=False):
+class TableSync(Struct, frozen=True, gc=False):
     """`messages.Table` inside the process: the codec turns one into the other. With `push`, it holds the
     rows that the receiver seems to lack and is answered by `Taken`."""
 
     source: NodeId
     instance: int
-    snapshot: Snapshot
+    snapshot: MemberSnapshot
     push: bool = False
 
 
-Request = StreamPing | Compare | TableHeard
-Response = StreamAck | InSync | TableHeard | Taken
+Request = StreamPing | Compare | TableSync
+Response = StreamAck | InSync | TableSync | PushAck
 
 
-class AskFailed(Struct, frozen=True, gc=False):
+class StreamRequestFailed(Struct, frozen=True, gc=False):
     """Event: the stream failed or timed out; whether the request was acted on is not known."""
 
     request: Request
 
 
-Event = DatagramMessage | Request | Response | AskFailed
+Event = DatagramMessage | Request | Response | StreamRequestFailed
 
 
-class Send(Struct, frozen=True, gc=False):
+class SendDatagram(Struct, frozen=True, gc=False):
     """One datagram to `address`; may be lost."""
 
     address: Address
     messages: tuple[DatagramMessage | Update, ...]
 
 
-class Ask(Struct, frozen=True, gc=False):
+class SendStreamRequest(Struct, frozen=True, gc=False):
     """Open a stream to `address`, send the request, feed the answer to `handle`."""
 
     address: Address
     request: Request
 
 
-class Answer(Struct, frozen=True, gc=False):
+class SendStreamResponse(Struct, frozen=True, gc=False):
     """Answer the stream request that is being handled. At most one per request."""
 
     response: Response
@@ -71,7 +71,7 @@ class MemberEvent(Struct, frozen=True, gc=False):
     `member` is the row right after the change."""
 
     order: int
-    change: Change
+    change: MemberChange
     member: Member
 
 
@@ -79,7 +79,7 @@ class Established(Struct, frozen=True, gc=False):
     """We have announced ourselves: the join is done."""
 
 
-class CallSeeds(Struct, frozen=True, gc=False):
+class ContactSeeds(Struct, frozen=True, gc=False):
     """Send `Membership.open_exchange()` to those seeds that are no live members (rejoin after a partition)."""
 
 
@@ -89,7 +89,7 @@ class StreamOnly(Struct, frozen=True, gc=False):
     member: Member
 
 
-class Conflict(Struct, frozen=True, gc=False):
+class IdConflictDetected(Struct, frozen=True, gc=False):
     """Another live process has our id. `fatal` when we are the newcomer, who must not start."""
 
     node_id: NodeId
@@ -98,4 +98,13 @@ class Conflict(Struct, frozen=True, gc=False):
     fatal: bool
 
 
-Effect = Send | Ask | Answer | MemberEvent | Established | CallSeeds | StreamOnly | Conflict
+Effect = (
+    SendDatagram
+    | SendStreamRequest
+    | SendStreamResponse
+    | MemberEvent
+    | Established
+    | ContactSeeds
+    | StreamOnly
+    | IdConflictDetected
+)

@@ -38,11 +38,11 @@ class StreamFailed(GossipError):
     definite = False
 
 
-class Malformed(GossipError):
+class MalformedGossipMessage(GossipError):
     code = "gossip_malformed"
 
 
-class Rejected(GossipError):
+class PacketRejected(GossipError):
     """Bytes that were not opened. `reason` is one of `seal.REASONS`."""
 
     code = "gossip_rejected"

@@ -16,7 +16,7 @@ from typing import Annotated, NamedTuple, NewType
 import msgspec
 from msgspec import Meta, Struct
 
-from gossip.errors import Malformed
+from gossip.errors import MalformedGossipMessage
 
 NodeId = NewType("NodeId", str)
 ANONYMOUS = NodeId("")
@@ -165,7 +165,7 @@ class Member(Struct, frozen=True, array_like=True, gc=False):
     version: Incarnation  # incarnation with which address, meta and instance were announced
 
 
-class Record(Struct, frozen=True, array_like=True, gc=False):
+class WireMember(Struct, frozen=True, array_like=True, gc=False):
     """A `Member` on the wire, with the age of a tombstone: durations may travel, instants may not."""
 
     node_id: Id
@@ -178,16 +178,16 @@ class Record(Struct, frozen=True, array_like=True, gc=False):
     age_s: Annotated[int, Meta(ge=0)] = 0
 
 
-class Table(Struct, frozen=True, array_like=True, tag=13):
+class WireTable(Struct, frozen=True, array_like=True, tag=13):
     """Whole table of the answering member, or with `push` the rows that the asked one lacks."""
 
     source: Id
     instance: U64
-    records: tuple[Record, ...]
+    records: tuple[WireMember, ...]
     push: bool = False
 
 
-class Taken(Struct, frozen=True, array_like=True, tag=14, gc=False):
+class PushAck(Struct, frozen=True, array_like=True, tag=14, gc=False):
     """Answer to a pushed table, with the answering member's own claim when it has announced itself: if the
     asker held it dead, the push has just told it so, and it has refuted."""
 
@@ -198,7 +198,7 @@ class Taken(Struct, frozen=True, array_like=True, tag=14, gc=False):
 
 Update = Alive | Suspect | Dead | Left
 DatagramMessage = Ping | Ack | Nack | PingReq | Update
-StreamMessage = StreamPing | StreamAck | Compare | InSync | Table | Taken
+StreamMessage = StreamPing | StreamAck | Compare | InSync | WireTable | PushAck
 
 _encoder = msgspec.msgpack.Encoder()
 _datagram = msgspec.msgpack.Decoder(list[DatagramMessage])
@@ -249,7 +249,7 @@ def _decode_parts(plain: bytes) -> tuple[list[DatagramMessage], int]:
             else:
                 unknown += 1
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Malformed(f"datagram is not a list of messages: {error}") from error
+        raise MalformedGossipMessage(f"datagram is not a list of messages: {error}") from error
     return known, unknown
 
 
@@ -263,13 +263,13 @@ def decode_stream(plain: bytes) -> StreamMessage:
     try:
         message: StreamMessage = _stream.decode(plain)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Malformed(f"not a stream message: {error}") from error
-    if isinstance(message, Taken) and message.alive is not None:
+        raise MalformedGossipMessage(f"not a stream message: {error}") from error
+    if isinstance(message, PushAck) and message.alive is not None:
         require_numeric(message.alive.address)
-    if isinstance(message, Table):
+    if isinstance(message, WireTable):
         for record in message.records:
             if record.state is State.UNKNOWN:
-                raise Malformed(f"{record.node_id} has state unknown")
+                raise MalformedGossipMessage(f"{record.node_id} has state unknown")
             if record.address.host or record.state in (State.ALIVE, State.SUSPECT):
                 require_numeric(record.address)
     return message
@@ -280,4 +280,4 @@ def require_numeric(address: Address) -> None:
     try:
         ipaddress.ip_address(address.host)
     except ValueError as error:
-        raise Malformed(f"address {address} is not numeric") from error
+        raise MalformedGossipMessage(f"address {address} is not numeric") from error

@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta, Struct
 
-from gossip.errors import Malformed, MetaTooLarge
+from gossip.errors import MalformedGossipMessage, MetaTooLarge
 
 META_BYTES_MAX = 512
 
@@ -51,4 +51,4 @@ def decode_meta(encoded: bytes) -> NodeMeta:
     try:
         return _decoder.decode(encoded)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Malformed(f"metadata is not a NodeMeta: {error}") from error
+        raise MalformedGossipMessage(f"metadata is not a NodeMeta: {error}") from error

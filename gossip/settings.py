@@ -12,7 +12,7 @@ from gossip.errors import SettingsInvalid
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class GossipSettings:
     """How sharp, how talkative and how big. All members of a cluster should run with equal values.
 
     Raises SettingsInvalid when values contradict each other.
@@ -107,7 +107,7 @@ class Settings:
     exchanges_max: int = 64
     """Maximum state exchanges awaiting a response. No further exchange starts until one ends."""
 
-    def in_phase(self, at: float, periods: int) -> float:
+    def align_to_phase(self, at: float, periods: int) -> float:
         """The nearest moment that is a multiple of so many periods from the phase, if there is one."""
         if self.phase_s is None:
             return at

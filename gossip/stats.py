@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class Counters(Struct):
+class GossipCounters(Struct):
     """Totals since the start."""
 
     probes: int = 0
@@ -27,7 +27,7 @@ class Counters(Struct):
     outsiders: int = 0  # messages of, or about, members that `exclude` shut out
 
 
-class Stats(Struct, frozen=True):
+class MembershipStats(Struct, frozen=True):
     """Fill levels and totals at one moment."""
 
     live: int
@@ -39,4 +39,4 @@ class Stats(Struct, frozen=True):
     broadcasts_dropped: int
     relays: int
     exchanges_open: int
-    totals: Counters
+    totals: GossipCounters

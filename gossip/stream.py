@@ -11,8 +11,8 @@ import socket
 from collections.abc import Callable
 from typing import Protocol
 
+from gossip.dual_stack import bind_dual_stack, is_dual_stack_wildcard
 from gossip.errors import StreamFailed
-from gossip.listening import bind_everywhere, is_everywhere
 from gossip.messages import Address
 
 Respond = Callable[[bytes], bytes | None]
@@ -55,8 +55,8 @@ class TcpStreams:
         async def serve_one(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await self._serve_one(reader, writer, respond)
 
-        if is_everywhere(host):
-            for bound in bind_everywhere(socket.SOCK_STREAM, port):
+        if is_dual_stack_wildcard(host):
+            for bound in bind_dual_stack(socket.SOCK_STREAM, port):
                 self._servers.append(await asyncio.start_server(serve_one, sock=bound))
         else:
             self._servers.append(await asyncio.start_server(serve_one, host, port))
@@ -98,9 +98,9 @@ class TcpStreams:
                 return
             self._serving.add(serving)
             async with asyncio.timeout(self._serve_timeout_s):
-                answer = respond(await _read_frame(reader))
-                if answer is not None:
-                    _write_frame(writer, answer)
+                response = respond(await _read_frame(reader))
+                if response is not None:
+                    _write_frame(writer, response)
                     await writer.drain()
         except (OSError, EOFError, StreamFailed):
             # The asker went away, was too slow (TimeoutError is an OSError), or did not speak our frames.

@@ -69,7 +69,7 @@ class Suspicion:
         self.deadline = self.started_at + self._timeout_s()
         return True
 
-    def hasten(self) -> None:
+    def shorten_to_minimum(self) -> None:
         """Fall to the minimum: somebody has waited out the whole suspicion before us."""
         self.wanted = 0
         self.deadline = self.started_at + self._min_s

@@ -20,7 +20,7 @@ from gossip.messages import Member, NodeId, State
 UNKNOWN, ALIVE, SUSPECT, DEAD, LEFT = State
 
 
-class When(Enum):
+class IncarnationCondition(Enum):
     """Which incarnation i a claim needs to win against the held incarnation j."""
 
     ALWAYS = "always"
@@ -29,7 +29,7 @@ class When(Enum):
     NEVER = "never"
 
 
-class Change(Enum):
+class MemberChange(Enum):
     """What the node is told of a member. `UPDATED` is also the end of a suspicion by refutation."""
 
     JOINED = "joined"
@@ -39,52 +39,62 @@ class Change(Enum):
     LEFT = "left"
 
 
-class Rule(NamedTuple):
-    when: When
-    changes: tuple[Change, ...] = ()
+class MemberTransitionRule(NamedTuple):
+    when: IncarnationCondition
+    changes: tuple[MemberChange, ...] = ()
 
 
 # Precedence of SWIM, section 4.2: within one incarnation alive < suspect < dead < left, a higher incarnation
 # beats any state. So every view is the maximum of the claims it heard, and views that heard the same agree.
 # Deviation: in SWIM a Confirm is final; here a member that comes back takes a higher incarnation.
-TRANSITIONS: Mapping[tuple[State, State], Rule] = {
-    (UNKNOWN, ALIVE): Rule(When.ALWAYS, (Change.JOINED,)),
-    (UNKNOWN, SUSPECT): Rule(When.NEVER),  # an accusation tells no address; the exchange brings the row
-    (UNKNOWN, DEAD): Rule(When.ALWAYS),  # remembered, so that late gossip cannot raise the member here
-    (UNKNOWN, LEFT): Rule(When.ALWAYS),
-    (ALIVE, ALIVE): Rule(When.NEWER, (Change.UPDATED,)),
-    (ALIVE, SUSPECT): Rule(When.SAME_OR_NEWER, (Change.SUSPECTED,)),
-    (ALIVE, DEAD): Rule(When.SAME_OR_NEWER, (Change.FAILED,)),
-    (ALIVE, LEFT): Rule(When.SAME_OR_NEWER, (Change.LEFT,)),
-    (SUSPECT, ALIVE): Rule(When.NEWER, (Change.UPDATED,)),
-    (SUSPECT, SUSPECT): Rule(When.NEWER),  # at the same incarnation it may count as a confirmation
-    (SUSPECT, DEAD): Rule(When.SAME_OR_NEWER, (Change.FAILED,)),
-    (SUSPECT, LEFT): Rule(When.SAME_OR_NEWER, (Change.LEFT,)),
-    (DEAD, ALIVE): Rule(When.NEWER, (Change.JOINED,)),
-    (DEAD, SUSPECT): Rule(When.NEWER, (Change.JOINED, Change.SUSPECTED)),
-    (DEAD, DEAD): Rule(When.NEWER),
-    (DEAD, LEFT): Rule(When.SAME_OR_NEWER, (Change.LEFT,)),
-    (LEFT, ALIVE): Rule(When.NEWER, (Change.JOINED,)),
-    (LEFT, SUSPECT): Rule(When.NEWER, (Change.JOINED, Change.SUSPECTED)),
-    (LEFT, DEAD): Rule(When.NEWER),
-    (LEFT, LEFT): Rule(When.NEWER),
+TRANSITIONS: Mapping[tuple[State, State], MemberTransitionRule] = {
+    (UNKNOWN, ALIVE): MemberTransitionRule(IncarnationCondition.ALWAYS, (MemberChange.JOINED,)),
+    (UNKNOWN, SUSPECT): MemberTransitionRule(
+        IncarnationCondition.NEVER
+    ),  # an accusation tells no address; the exchange brings the row
+    (UNKNOWN, DEAD): MemberTransitionRule(
+        IncarnationCondition.ALWAYS
+    ),  # remembered, so that late gossip cannot raise the member here
+    (UNKNOWN, LEFT): MemberTransitionRule(IncarnationCondition.ALWAYS),
+    (ALIVE, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.UPDATED,)),
+    (ALIVE, SUSPECT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.SUSPECTED,)),
+    (ALIVE, DEAD): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.FAILED,)),
+    (ALIVE, LEFT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.LEFT,)),
+    (SUSPECT, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.UPDATED,)),
+    (SUSPECT, SUSPECT): MemberTransitionRule(
+        IncarnationCondition.NEWER
+    ),  # at the same incarnation it may count as a confirmation
+    (SUSPECT, DEAD): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.FAILED,)),
+    (SUSPECT, LEFT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.LEFT,)),
+    (DEAD, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.JOINED,)),
+    (DEAD, SUSPECT): MemberTransitionRule(
+        IncarnationCondition.NEWER, (MemberChange.JOINED, MemberChange.SUSPECTED)
+    ),
+    (DEAD, DEAD): MemberTransitionRule(IncarnationCondition.NEWER),
+    (DEAD, LEFT): MemberTransitionRule(IncarnationCondition.SAME_OR_NEWER, (MemberChange.LEFT,)),
+    (LEFT, ALIVE): MemberTransitionRule(IncarnationCondition.NEWER, (MemberChange.JOINED,)),
+    (LEFT, SUSPECT): MemberTransitionRule(
+        IncarnationCondition.NEWER, (MemberChange.JOINED, MemberChange.SUSPECTED)
+    ),
+    (LEFT, DEAD): MemberTransitionRule(IncarnationCondition.NEWER),
+    (LEFT, LEFT): MemberTransitionRule(IncarnationCondition.NEWER),
 }
 
 
-def wins(held: Member | None, claimed: State, incarnation: int) -> bool:
+def supersedes(current: Member | None, claimed: State, incarnation: int) -> bool:
     """Whether the claim changes the row. `held` None means that the member is unknown."""
-    if held is None:
-        return TRANSITIONS[UNKNOWN, claimed].when is When.ALWAYS
-    when = TRANSITIONS[held.state, claimed].when
-    if when is When.NEWER:
-        return incarnation > held.incarnation
-    return when is When.SAME_OR_NEWER and incarnation >= held.incarnation
+    if current is None:
+        return TRANSITIONS[UNKNOWN, claimed].when is IncarnationCondition.ALWAYS
+    when = TRANSITIONS[current.state, claimed].when
+    if when is IncarnationCondition.NEWER:
+        return incarnation > current.incarnation
+    return when is IncarnationCondition.SAME_OR_NEWER and incarnation >= current.incarnation
 
 
-def describes_newer(version: int, instance: int, held: Member) -> bool:
+def is_newer_description(version: int, instance: int, current: Member) -> bool:
     """Whether a description replaces the held one. The instance only breaks the tie of two members that
     claim one id (an error that both report): without it their views would never agree."""
-    return (version, instance) > (held.version, held.instance)
+    return (version, instance) > (current.version, current.instance)
 
 
 def is_live(member: Member | None) -> bool:
@@ -92,7 +102,7 @@ def is_live(member: Member | None) -> bool:
     return member is not None and (member.state is ALIVE or member.state is SUSPECT)
 
 
-class Base:
+class SharedMemberRows:
     """Rows that many views share. Never changes."""
 
     __slots__ = ("digest", "ids", "live_count", "rows")
@@ -106,16 +116,16 @@ class Base:
             self.digest ^= _row_digest(member)
 
 
-EMPTY = Base({})
+EMPTY = SharedMemberRows({})
 
 
-class Snapshot:
+class MemberSnapshot:
     """All rows of a view at one moment; immutable. `ages` has the seconds since the dead and left went."""
 
     __slots__ = ("_base", "_changed", "ages")
 
     def __init__(
-        self, base: Base, changed: dict[NodeId, Member | None], ages: Mapping[NodeId, float]
+        self, base: SharedMemberRows, changed: dict[NodeId, Member | None], ages: Mapping[NodeId, float]
     ) -> None:
         self._base = base
         self._changed = changed
@@ -137,12 +147,12 @@ class Snapshot:
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
-    def without(self, node_id: NodeId) -> Snapshot:
+    def without(self, node_id: NodeId) -> MemberSnapshot:
         """The same rows but one."""
-        return Snapshot(self._base, {**self._changed, node_id: None}, self.ages)
+        return MemberSnapshot(self._base, {**self._changed, node_id: None}, self.ages)
 
     @property
-    def base(self) -> Base:
+    def base(self) -> SharedMemberRows:
         return self._base
 
     @property
@@ -171,7 +181,7 @@ class MemberTable:
 
     __slots__ = ("_changed", "_tail", "_tail_index", "base", "digest", "live_count")
 
-    def __init__(self, base: Base = EMPTY) -> None:
+    def __init__(self, base: SharedMemberRows = EMPTY) -> None:
         self.base = base
         self.live_count = base.live_count
         self.digest = base.digest
@@ -192,11 +202,11 @@ class MemberTable:
     def put(self, member: Member) -> None:
         """Insert or replace one row."""
         node_id = member.node_id
-        held = self.get(node_id)
-        if is_live(held):
-            assert held is not None
+        current = self.get(node_id)
+        if is_live(current):
+            assert current is not None
             self.live_count -= 1
-            self.digest ^= _row_digest(held)
+            self.digest ^= _row_digest(current)
         if is_live(member):
             self.live_count += 1
             self.digest ^= _row_digest(member)
@@ -207,10 +217,10 @@ class MemberTable:
 
     def forget(self, node_id: NodeId) -> None:
         """Remove a row that is not live; without effect for an unknown id."""
-        held = self.get(node_id)
-        if held is None:
+        current = self.get(node_id)
+        if current is None:
             return
-        assert not is_live(held)
+        assert not is_live(current)
         if node_id in self.base.rows:
             self._changed[node_id] = None
             return
@@ -251,8 +261,8 @@ class MemberTable:
         rest = [node_id for node_id in self.all_ids() if node_id not in chosen and accept(node_id)]
         return chosen + rng.sample(rest, min(count - len(chosen), len(rest)))
 
-    def snapshot(self, ages: Mapping[NodeId, float]) -> Snapshot:
-        return Snapshot(self.base, dict(self._changed), ages)
+    def snapshot(self, ages: Mapping[NodeId, float]) -> MemberSnapshot:
+        return MemberSnapshot(self.base, dict(self._changed), ages)
 
     def check_invariants(self) -> None:
         live = [member for node_id in self.all_ids() if is_live(member := self.get(node_id)) and member]
@@ -273,13 +283,13 @@ def _row_digest(member: Member) -> int:
 def diagram() -> str:
     """TRANSITIONS as a Mermaid state diagram."""
     lines = ["stateDiagram-v2", "    [*] --> unknown"]
-    for (held, claimed), rule in TRANSITIONS.items():
-        if rule.when is When.NEVER:
+    for (current, claimed), rule in TRANSITIONS.items():
+        if rule.when is IncarnationCondition.NEVER:
             continue
-        told = " + ".join(change.value for change in rule.changes) or "silent"
+        events = " + ".join(change.value for change in rule.changes) or "silent"
         lines.append(
-            f"    {held.name.lower()} --> {claimed.name.lower()} : "
-            f"{claimed.name.lower()}(i), {rule.when.value} / {told}"
+            f"    {current.name.lower()} --> {claimed.name.lower()} : "
+            f"{claimed.name.lower()}(i), {rule.when.value} / {events}"
         )
     lines += [
         "    dead --> unknown : tombstone_s / forgotten",

@@ -23,54 +23,54 @@ from msgspec import Struct
 
 from gossip import codec
 from gossip.core import Membership
-from gossip.distance import PlaceOf
+from gossip.distance import RegionOf
+from gossip.dual_stack import bind_dual_stack, is_dual_stack_wildcard
 from gossip.effects import (
-    Answer,
-    Ask,
-    AskFailed,
-    CallSeeds,
-    Conflict,
+    ContactSeeds,
     Effect,
     Established,
+    IdConflictDetected,
     MemberEvent,
     Request,
     Response,
-    Send,
+    SendDatagram,
+    SendStreamRequest,
+    SendStreamResponse,
     StreamOnly,
-    TableHeard,
+    StreamRequestFailed,
+    TableSync,
 )
-from gossip.errors import IdConflict, Malformed, Rejected, SettingsInvalid, StreamFailed
-from gossip.listening import bind_everywhere, is_everywhere
+from gossip.encryption import SESSION_BYTES, Keyring, PacketCipher
+from gossip.errors import IdConflict, MalformedGossipMessage, PacketRejected, SettingsInvalid, StreamFailed
 from gossip.messages import (
     Address,
     Compare,
     InSync,
     Member,
     NodeId,
+    PushAck,
     State,
     StreamAck,
     StreamPing,
-    Taken,
     decode_datagram,
     encode_datagram,
 )
-from gossip.seal import SESSION_BYTES, Keyring, Seal
 from gossip.seeds import SEED_ADDRESSES_MAX, Resolve, parse_seed, resolve_by_dns, retry_delay_s
-from gossip.settings import Settings
-from gossip.stats import Stats
+from gossip.settings import GossipSettings
+from gossip.stats import MembershipStats
 from gossip.stream import FRAME_BYTES_MAX, Streams, TcpStreams
-from gossip.table import Snapshot, is_live
+from gossip.table import MemberSnapshot, is_live
 
 log = logging.getLogger("gossip")
 
 Phase = Literal["starting", "searching", "member", "leaving", "closed"]
 _STREAM_TIMEOUT_S = 5.0
 _BIND_TRIES = 16
-_CALLED_AFTER_SILENCE = 3
+_EXCHANGES_AFTER_ISOLATION = 3
 _RECEIVE_BUFFER_BYTES = 1 << 20  # a burst from a few hundred members while the loop is busy
 
 
-class Status(Struct, frozen=True):
+class GossipStatus(Struct, frozen=True):
     """Where this member stands, for people."""
 
     node_id: NodeId
@@ -83,12 +83,12 @@ class Status(Struct, frozen=True):
     conflict: str  # the two addresses that claim our id; "" when there are none
 
 
-class ShellStats(Struct, frozen=True):
+class GossipStats(Struct, frozen=True):
     """Totals since the start. `dropped` counts packets by reason: those of `seal.REASONS`, `malformed`
     (authentic, but not ours to read), `outsider` (by stream, of a member that was shut out), `unknown_message` (a
     single message of a newer version was skipped), `unsent` (the operating system refused)."""
 
-    core: Stats
+    core: MembershipStats
     received: int
     received_bytes: int
     sent: int
@@ -117,12 +117,12 @@ class Gossip:
         seeds: Sequence[str] = (),
         meta: bytes = b"",
         advertise_host: str | None = None,
-        settings: Settings | None = None,
+        settings: GossipSettings | None = None,
         streams: Streams | None = None,
         on_event: Callable[[MemberEvent], None] | None = None,
         resolve: Resolve = resolve_by_dns,
         rng: random.Random | None = None,
-        place_of: PlaceOf | None = None,
+        place_of: RegionOf | None = None,
     ) -> None:
         """`advertise_host` is what others use to reach us, a numeric address; needed when `bind` is a
         wildcard. `place_of`: for members that stand far apart, see `distance.py`. Raises SettingsInvalid."""
@@ -142,13 +142,13 @@ class Gossip:
         self._seeds = tuple(seeds)
         self._seed_targets = [parse_seed(seed, bind.port) for seed in seeds]
         self._meta = meta
-        self._settings = settings or Settings()
+        self._settings = settings or GossipSettings()
         self._streams: Streams = streams or TcpStreams()
         self._on_event = on_event
         self._resolve = resolve
         self._place_of = place_of
         self._rng = rng or random.Random(secrets.randbits(128))  # noqa: S311 - whom to tell
-        self._seal = Seal(keyring, cluster_id, session=os.urandom(SESSION_BYTES))
+        self._cipher = PacketCipher(keyring, cluster_id, session=os.urandom(SESSION_BYTES))
         self._core: Membership | None = None
         self._transports: dict[bool, asyncio.DatagramTransport] = {}  # by whether they are for IPv6
         self._timer: asyncio.TimerHandle | None = None
@@ -156,9 +156,11 @@ class Gossip:
         self._tasks = asyncio.TaskGroup()
         self._background: set[asyncio.Task[object]] = set()
         self._failure: asyncio.Future[None] | None = None
-        self._outsiders: set[NodeId] = set()
+        self._excluded: set[NodeId] = set()
         self._stream_only: set[NodeId] = set()  # whose datagrams do not come, as the log says already
-        self._among: set[Address] | None = None  # while it is silent: the only ones that it has to do with
+        self._allowed_addresses: set[Address] | None = (
+            None  # while it is silent: the only ones that it has to do with
+        )
         self._joined = asyncio.Event()
         self._spread = asyncio.Event()
         self._phase: Phase = "starting"
@@ -214,7 +216,7 @@ class Gossip:
         core, loop = self._running(), asyncio.get_running_loop()
         self._phase = "leaving"
         self._spread.clear()
-        self._feed(core.leave(loop.time()))
+        self._process_effects(core.leave(loop.time()))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._spread.wait()
@@ -231,7 +233,7 @@ class Gossip:
         """Where others reach us."""
         return self._running().me.address
 
-    def members(self) -> Snapshot:
+    def members(self) -> MemberSnapshot:
         """All rows at this moment, tombstones included."""
         return self._running().members(asyncio.get_running_loop().time())
 
@@ -244,23 +246,25 @@ class Gossip:
 
     def set_meta(self, meta: bytes) -> None:
         """Spread new metadata. Raises MetaTooLarge."""
-        self._feed(self._running().announce(asyncio.get_running_loop().time(), meta=meta))
+        self._process_effects(self._running().announce(asyncio.get_running_loop().time(), meta=meta))
 
     def exclude(self, node_id: str) -> None:
         """This node is no member any more; see `Membership.exclude`. May come before the sockets are open."""
-        self._outsiders.add(NodeId(node_id))
+        self._excluded.add(NodeId(node_id))
         if self._core is not None and self._phase != "closed":
-            self._feed(self._core.exclude(asyncio.get_running_loop().time(), NodeId(node_id)))
+            self._process_effects(self._core.exclude(asyncio.get_running_loop().time(), NodeId(node_id)))
 
-    def doubt(self, node_id: str) -> None:
+    def probe_soon(self, node_id: str) -> None:
         """The owner has lost touch with this member; see `Membership.doubt`."""
         if self._core is not None and self._phase != "closed":
-            self._feed(self._core.doubt(asyncio.get_running_loop().time(), NodeId(node_id)))
+            self._process_effects(self._core.probe_soon(asyncio.get_running_loop().time(), NodeId(node_id)))
 
-    def greet(self, node_id: str) -> None:
+    def on_reconnected(self, node_id: str) -> None:
         """The owner is in touch with this member again; see `Membership.greet`."""
         if self._core is not None and self._phase != "closed":
-            self._feed(self._core.greet(asyncio.get_running_loop().time(), NodeId(node_id)))
+            self._process_effects(
+                self._core.on_reconnected(asyncio.get_running_loop().time(), NodeId(node_id))
+            )
 
     def round_trip_s(self, node_id: str) -> float | None:
         """See `Membership.round_trip_s`."""
@@ -269,17 +273,21 @@ class Gossip:
     def keep_among(self, node_ids: Collection[str] | None) -> None:
         """Drop all that comes from others than these members, or would go to them. None: no longer; then some of those
         are called at once, as each side takes the other for dead."""
-        rows, before = self.members(), self._among
-        self._among = None if node_ids is None else {row.address for row in rows if row.node_id in node_ids}
-        if self._among is None and before is not None and self._phase != "closed":
-            apart = [row for row in rows if row.address.host and row.address not in before]
-            apart = [row for row in apart if row.state is not State.LEFT and row.node_id != self._node_id]
-            for row in self._rng.sample(apart, min(len(apart), _CALLED_AFTER_SILENCE)):
-                self._feed([Ask(row.address, self._running().open_exchange())])
+        rows, before = self.members(), self._allowed_addresses
+        self._allowed_addresses = (
+            None if node_ids is None else {row.address for row in rows if row.node_id in node_ids}
+        )
+        if self._allowed_addresses is None and before is not None and self._phase != "closed":
+            separated = [row for row in rows if row.address.host and row.address not in before]
+            separated = [
+                row for row in separated if row.state is not State.LEFT and row.node_id != self._node_id
+            ]
+            for row in self._rng.sample(separated, min(len(separated), _EXCHANGES_AFTER_ISOLATION)):
+                self._process_effects([SendStreamRequest(row.address, self._running().open_exchange())])
 
-    def status(self) -> Status:
+    def status(self) -> GossipStatus:
         core = self._core
-        return Status(
+        return GossipStatus(
             node_id=self._node_id,
             address=None if core is None else core.me.address,
             phase=self._phase,
@@ -290,8 +298,8 @@ class Gossip:
             conflict=self._conflict,
         )
 
-    def stats(self) -> ShellStats:
-        return ShellStats(
+    def stats(self) -> GossipStats:
+        return GossipStats(
             core=self._running().stats(),
             received=self._received,
             received_bytes=self._received_bytes,
@@ -322,34 +330,34 @@ class Gossip:
             rng=self._rng,
             place_of=self._place_of,
         )
-        for node_id in self._outsiders:
+        for node_id in self._excluded:
             self._core.exclude(loop.time(), node_id)
 
     async def _open_datagrams(self, port: int) -> None:
         loop, host = asyncio.get_running_loop(), self._bind.host
         bound: list[socket.socket | None] = [None]
-        if is_everywhere(host):
-            bound = [*bind_everywhere(socket.SOCK_DGRAM, port)]
+        if is_dual_stack_wildcard(host):
+            bound = [*bind_dual_stack(socket.SOCK_DGRAM, port)]
         for each in bound:
             where: dict[str, Any] = {"local_addr": (host, port)} if each is None else {"sock": each}
-            transport, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self), **where)
+            transport, _ = await loop.create_datagram_endpoint(lambda: _DatagramProtocol(self), **where)
             sock = transport.get_extra_info("socket")
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
             self._transports[sock.family == socket.AF_INET6] = transport
 
     def on_datagram(self, packet: bytes, source: Address) -> None:
         """A datagram came. Whatever it holds, nothing is raised: a fault of ours ends the member instead."""
-        if self._among is not None and source not in self._among:
+        if self._allowed_addresses is not None and source not in self._allowed_addresses:
             return
         self._received += 1
         self._received_bytes += len(packet)
         try:
-            plain = self._seal.open(packet, bytes_max=self._settings.datagram_bytes_max)
+            plain = self._cipher.decrypt(packet, bytes_max=self._settings.datagram_bytes_max)
             messages, unknown = decode_datagram(plain)
-        except Rejected as rejected:
+        except PacketRejected as rejected:
             self._dropped[rejected.reason] += 1
             return
-        except Malformed:
+        except MalformedGossipMessage:
             self._dropped["malformed"] += 1
             return
         self._dropped["unknown_message"] += unknown
@@ -357,7 +365,7 @@ class Gossip:
         try:
             for message in messages:
                 self._perform(core.handle(now, message, source))
-            self._arm()
+            self._arm_timer()
         except Exception as error:
             self._fail(error)
 
@@ -371,32 +379,37 @@ class Gossip:
             self._core is None or self._phase == "closed"
         ):  # the port is open a moment before the member is there
             return None
-        request = self._open_stream(packet)
+        request = self._decode_stream_packet(packet)
         if request is None:
             return None
-        if self._among is not None and getattr(self.get(request.source), "address", None) not in self._among:
+        if (
+            self._allowed_addresses is not None
+            and getattr(self.get(request.source), "address", None) not in self._allowed_addresses
+        ):
             return None
         if not _is_request(request):
             self._dropped["malformed"] += 1
             return None
         try:
             effects = self._running().handle(asyncio.get_running_loop().time(), request)
-            self._feed([effect for effect in effects if not isinstance(effect, Answer)])
+            self._process_effects(
+                [effect for effect in effects if not isinstance(effect, SendStreamResponse)]
+            )
         except Exception as error:
             self._fail(error)
             return None
-        (answer,) = [effect.response for effect in effects if isinstance(effect, Answer)]
-        return self._seal.seal(codec.encode(answer))
+        (response,) = [effect.response for effect in effects if isinstance(effect, SendStreamResponse)]
+        return self._cipher.encrypt(codec.encode(response))
 
-    def _open_stream(self, packet: bytes) -> Request | Response | None:
+    def _decode_stream_packet(self, packet: bytes) -> Request | Response | None:
         try:
-            message = codec.decode(self._seal.open(packet, bytes_max=FRAME_BYTES_MAX))
-            if not self._running().is_outsider(message.source):
+            message = codec.decode(self._cipher.decrypt(packet, bytes_max=FRAME_BYTES_MAX))
+            if not self._running().is_excluded(message.source):
                 return message
             self._dropped["outsider"] += 1
-        except Rejected as rejected:
+        except PacketRejected as rejected:
             self._dropped[rejected.reason] += 1
-        except Malformed:
+        except MalformedGossipMessage:
             self._dropped["malformed"] += 1
         return None
 
@@ -405,37 +418,37 @@ class Gossip:
     def _perform(self, effects: Sequence[Effect]) -> None:
         for effect in effects:
             match effect:
-                case Send():
+                case SendDatagram():
                     self._send(effect)
                 case MemberEvent():
-                    self._tell(effect)
-                case Ask():
-                    self._start(self._ask(effect.address, effect.request), f"gossip ask {effect.address}")
+                    self._emit(effect)
+                case SendStreamRequest():
+                    self._start(self._request(effect.address, effect.request), f"gossip ask {effect.address}")
                 case Established():
                     self._phase = "member"
                     self._join_error = ""
                     self._joined.set()
                     log.info("joined the cluster", extra={"event": "gossip.joined", "node_id": self._node_id})
-                case CallSeeds():
+                case ContactSeeds():
                     if self._seeds:
                         self._start(self._call_absent_seeds(), "gossip call seeds")
                 case StreamOnly():
-                    self._tell_stream_only(effect.member.node_id)
-                case Conflict():
+                    self._warn_stream_only(effect.member.node_id)
+                case IdConflictDetected():
                     self._report_conflict(effect)
-                case Answer():
+                case SendStreamResponse():
                     raise AssertionError("an answer outside of a stream request")
 
-    def _feed(self, effects: Sequence[Effect]) -> None:
+    def _process_effects(self, effects: Sequence[Effect]) -> None:
         """Perform, and wake when the core next wants it."""
         self._perform(effects)
-        self._arm()
+        self._arm_timer()
 
-    def _send(self, effect: Send) -> None:
-        if self._among is not None and effect.address not in self._among:
+    def _send(self, effect: SendDatagram) -> None:
+        if self._allowed_addresses is not None and effect.address not in self._allowed_addresses:
             return
         transport = self._transports.get(":" in effect.address.host)
-        packet = self._seal.seal(encode_datagram(effect.messages))
+        packet = self._cipher.encrypt(encode_datagram(effect.messages))
         self._sent += 1
         self._sent_bytes += len(packet)
         if transport is None:  # an IPv6 address, and this member has IPv4 only; or the other way round
@@ -443,7 +456,7 @@ class Gossip:
         elif not transport.is_closing():
             transport.sendto(packet, tuple(effect.address))
 
-    def _tell(self, event: MemberEvent) -> None:
+    def _emit(self, event: MemberEvent) -> None:
         row = event.member
         self._stream_only.discard(row.node_id)
         log.info(
@@ -459,7 +472,7 @@ class Gossip:
         if self._on_event is not None:
             self._on_event(event)
 
-    def _tell_stream_only(self, member: NodeId) -> None:
+    def _warn_stream_only(self, member: NodeId) -> None:
         """Once, until something changes about the member: every probe finds it again."""
         if member in self._stream_only:
             return
@@ -469,7 +482,7 @@ class Gossip:
             extra={"event": "gossip.stream_only", "member": member},
         )
 
-    def _report_conflict(self, conflict: Conflict) -> None:
+    def _report_conflict(self, conflict: IdConflictDetected) -> None:
         self._conflict = f"{conflict.ours} and {conflict.theirs}"
         text = f"two nodes claim the id {conflict.node_id}: {conflict.ours} (this one) and {conflict.theirs}"
         log.error(
@@ -486,7 +499,7 @@ class Gossip:
                 IdConflict(f"{text}; this one came later and does not start: give it an id of its own")
             )
 
-    def _arm(self) -> None:
+    def _arm_timer(self) -> None:
         core = self._core
         if core is None or self._phase == "closed":
             return
@@ -507,7 +520,7 @@ class Gossip:
         core, loop = self._running(), asyncio.get_running_loop()
         try:
             # The loop may wake up to its clock's resolution early; the core wants its deadline reached.
-            self._feed(core.on_tick(max(loop.time(), core.next_deadline() or 0.0)))
+            self._process_effects(core.on_tick(max(loop.time(), core.next_deadline() or 0.0)))
         except Exception as error:
             self._fail(error)
 
@@ -519,35 +532,35 @@ class Gossip:
         background.add_done_callback(self._background.discard)
         return background
 
-    async def _ask(self, address: Address, request: Request) -> bool:
+    async def _request(self, address: Address, request: Request) -> bool:
         """One request and its answer, or its failure, into the core; whether another member answered."""
         core, loop = self._running(), asyncio.get_running_loop()
         response: Request | Response | None = None
         try:
-            if self._among is not None and address not in self._among:
+            if self._allowed_addresses is not None and address not in self._allowed_addresses:
                 raise StreamFailed("this member is silent")
             async with asyncio.timeout(_STREAM_TIMEOUT_S):
-                packet = await self._streams.ask(address, self._seal.seal(codec.encode(request)))
+                packet = await self._streams.ask(address, self._cipher.encrypt(codec.encode(request)))
         except (StreamFailed, TimeoutError) as error:
             if not self._joined.is_set():
                 self._join_error = f"{address}: {error or 'no answer in time'}"
         else:
-            response = self._open_stream(packet)
-            if response is not None and not _answers(request, response):
+            response = self._decode_stream_packet(packet)
+            if response is not None and not _is_response_to(request, response):
                 self._dropped["malformed"] += 1
                 response = None
         if self._phase == "closed":
             return False
         if response is None:
-            self._feed(core.handle(loop.time(), AskFailed(request)))
+            self._process_effects(core.handle(loop.time(), StreamRequestFailed(request)))
             return False
-        self._feed(core.handle(loop.time(), response, address))
+        self._process_effects(core.handle(loop.time(), response, address))
         return (response.source, response.instance) != (request.source, request.instance)
 
     async def _join_first(self) -> None:
         """Until a seed has answered or a round of calls has failed; the rest goes on in the background."""
         if not self._seeds:
-            self._feed(self._running().establish(asyncio.get_running_loop().time()))
+            self._process_effects(self._running().establish(asyncio.get_running_loop().time()))
             return
         self._phase = "searching"
         calls = self._start(self._call_round(), "gossip call seeds")
@@ -588,10 +601,12 @@ class Gossip:
         found = await self._resolve_seeds()
         addresses = {address for each in found for address in each} - {own}
         chosen = self._rng.sample(sorted(addresses), min(len(addresses), SEED_ADDRESSES_MAX))
-        answered = await asyncio.gather(*(self._ask(address, core.open_exchange()) for address in chosen))
-        if not any(answered):
+        responded = await asyncio.gather(
+            *(self._request(address, core.open_exchange()) for address in chosen)
+        )
+        if not any(responded):
             if all(own in each for each in found):
-                self._feed(core.establish(asyncio.get_running_loop().time()))
+                self._process_effects(core.establish(asyncio.get_running_loop().time()))
         elif not self._joined.is_set():
             # Our id is being found out about; that takes a few probes and ends in a join or a conflict.
             with contextlib.suppress(TimeoutError):
@@ -604,7 +619,7 @@ class Gossip:
         present = {row.address for row in self.members() if is_live(row)}
         absent = sorted({address for found in await self._resolve_seeds() for address in found} - present)
         if absent:
-            await self._ask(self._rng.choice(absent), core.open_exchange())
+            await self._request(self._rng.choice(absent), core.open_exchange())
 
     async def _resolve_seeds(self) -> list[Sequence[Address]]:
         """Per seed its addresses; none for a name that does not resolve now."""
@@ -634,7 +649,7 @@ class Gossip:
         return self._core
 
 
-class _Datagrams(asyncio.DatagramProtocol):
+class _DatagramProtocol(asyncio.DatagramProtocol):
     """asyncio's side of the socket."""
 
     def __init__(self, gossip: Gossip) -> None:
@@ -648,14 +663,14 @@ class _Datagrams(asyncio.DatagramProtocol):
 
 
 def _is_request(message: Request | Response) -> bool:
-    if isinstance(message, TableHeard):
+    if isinstance(message, TableSync):
         return message.push
     return isinstance(message, StreamPing | Compare)
 
 
-def _answers(request: Request, response: Request | Response) -> bool:
+def _is_response_to(request: Request, response: Request | Response) -> bool:
     if isinstance(request, StreamPing):
         return isinstance(response, StreamAck)
     if isinstance(request, Compare):
-        return isinstance(response, InSync) or (isinstance(response, TableHeard) and not response.push)
-    return isinstance(response, Taken)
+        return isinstance(response, InSync) or (isinstance(response, TableSync) and not response.push)
+    return isinstance(response, PushAck)

@@ -47,22 +47,22 @@ def double_dispatch() -> None:
 
 def repeated_writes() -> None:
     """Which changes were carried out is forgotten: a request that comes twice takes effect twice."""
-    from node.features.kv.state import Changes
+    from node.features.kv.state import KvOperationLog
 
-    Changes.earlier = lambda self, operation: None  # type: ignore[method-assign]
+    KvOperationLog.revision_of = lambda self, operation: None  # type: ignore[method-assign]
 
 
 def stale_reads() -> None:
     """Any node answers from its own copy, whoever leads."""
-    from node.cluster.forward import ClusterEngine
-    from node.features.kv.questions import GetKv
+    from node.cluster.rpc.forwarding import ClusterEngine
+    from node.features.kv.queries import GetKv
 
-    whole = ClusterEngine.ask
+    whole = ClusterEngine.call_leader
 
     async def ask(self: Any, question: Any, *, stale: bool = False) -> Any:
         return await whole(self, question, stale=stale or isinstance(question, GetKv))
 
-    ClusterEngine.ask = ask  # type: ignore[method-assign]
+    ClusterEngine.call_leader = ask  # type: ignore[method-assign]
 
 
 def lost_tail() -> None:
@@ -92,22 +92,22 @@ def lost_tail() -> None:
 
 def lost_events() -> None:
     """One event in a thousand is missing from what is read of histories."""
-    from node.coordinator.state.journal import Expansion
+    from node.coordinator.state.executions.journal import JournalExpander
 
-    whole = Expansion.feed
+    whole = JournalExpander.feed
     count = itertools.count(1)
 
     def feed(self: Any, entries: Any) -> Any:
         return (event for event in whole(self, entries) if next(count) % 1000)
 
-    Expansion.feed = feed  # type: ignore[method-assign]
+    JournalExpander.feed = feed  # type: ignore[method-assign]
 
 
 def no_slots() -> None:
     """Limits by key see nobody who has a slot."""
-    from node.coordinator.state.slots import Slots
+    from node.coordinator.state.flow_control.slots import SlotIndex
 
-    Slots.held = lambda self, key: 0  # type: ignore[method-assign]
+    SlotIndex.held = lambda self, key: 0  # type: ignore[method-assign]
 
 
 def no_attempt_check() -> None:
@@ -161,7 +161,7 @@ def early_acknowledgement() -> None:
 
 def wall_clock_lease() -> None:
     """Who leads has a lease of a second on its wall clock, which was set back: it answers reads and asks nobody."""
-    from raft import leading
+    from raft import leader_role
     from raft.driver import Raft
 
     whole = Raft.read_barrier
@@ -176,13 +176,15 @@ def wall_clock_lease() -> None:
         return index
 
     Raft.read_barrier = read_barrier  # type: ignore[method-assign]
-    leading.has_quorum = lambda agreeing, voters: True  # else it stops leading before anybody else can begin
+    leader_role.has_quorum = lambda agreeing, voters: (
+        True
+    )  # else it stops leading before anybody else can begin
 
 
 def late_mark() -> None:
     """A run starts, and over a second later the schedule knows that it has: two entries of the log instead of one."""
     from node.errors import ThaiyyalError
-    from node.features.schedules import background
+    from node.features.triggers import background
 
     b: Any = background
     unmarked = msgspec.msgpack.encode(b.Claim(None, None))
@@ -194,10 +196,10 @@ def late_mark() -> None:
             await self._start([msgspec.structs.replace(each.request, claim=unmarked) for each in starts])
         await asyncio.sleep(1.5)
         for each in starts:
-            command = b.DecideCommand(*each.key, each._before, [], each._run.moved)
+            command = b.DecideCommand(*each.key, each._before, [], each._run.position)
             await self._propose(coordinator, each.key, command)
 
-    b.Timekeeper._begin = begin
+    b.Timekeeper._start_runs = begin
 
 
 def long_lease() -> None:
@@ -215,21 +217,21 @@ def long_lease() -> None:
 
 def anywhere() -> None:
     """The region that a step asks for is passed over."""
-    from workflow import policy
+    from node.language.policies import policy
 
-    policy.parse_place = lambda policy: {}
+    policy.parse_placement = lambda policy: {}
 
 
 def no_floor() -> None:
     """A replica answers the readers of its region as it is, whatever they were told a moment ago."""
-    from node.cluster.near.reading import NearReads
+    from node.cluster.local_reads.router import LocalReadRouter
 
-    NearReads._floor_for = lambda self, thing, is_cut_off: 0  # type: ignore[method-assign]
+    LocalReadRouter._floor_for = lambda self, thing, is_cut_off: 0  # type: ignore[method-assign]
 
 
 def new_child() -> None:
     """Make a retried `sub_workflow` step start a new child, instead of continuing the existing one."""
-    from node.coordinator.run import children
+    from node.coordinator.run.lifecycle import children
 
     children.child_link = lambda *_: None  # type: ignore[attr-defined]
 

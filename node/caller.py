@@ -30,7 +30,7 @@ RECOVERY: Final = "recovery"
 """How somebody has come whom no rule binds (node/rights): in the audit log, too."""
 
 
-class Known(Struct, frozen=True, array_like=True, gc=False):
+class LoggedCaller(Struct, frozen=True, array_like=True, gc=False):
     """Who has asked for something, as the log has it with each command: nothing is added here."""
 
     subject: str
@@ -51,7 +51,7 @@ class Known(Struct, frozen=True, array_like=True, gc=False):
     """Of a login by OpenID Connect, as its claim has them: approvers may be named by them. They stay out of the log."""
 
 
-class Caller(Known, frozen=True, array_like=True, gc=False):
+class Caller(LoggedCaller, frozen=True, array_like=True, gc=False):
     """An authenticated caller, for one request. It travels between nodes: new fields go to the end, with defaults."""
 
     login_at: float = 0.0
@@ -80,9 +80,9 @@ class Caller(Known, frozen=True, array_like=True, gc=False):
     parent: str = ""
     """The workflow whose `sub_workflow` step acts on their behalf. Rules read it as `context.parent`."""
 
-    def as_logged(self) -> Known:
+    def as_logged(self) -> LoggedCaller:
         """As the log has it."""
-        return Known(
+        return LoggedCaller(
             self.subject,
             self.tenant,
             self.role,
@@ -93,7 +93,7 @@ class Caller(Known, frozen=True, array_like=True, gc=False):
         )
 
 
-ITSELF: Final = "node"
+NODE_SUBJECT: Final = "node"
 """Who does what nobody has asked for."""
 
 _current: ContextVar[Caller | None] = ContextVar("thaiyyal_caller", default=None)
@@ -104,12 +104,12 @@ def current_caller() -> Caller | None:
     return _current.get()
 
 
-def who_asks(claimed: str = "") -> tuple[str, str]:
+def resolve_actor(claimed: str = "") -> tuple[str, str]:
     """Who the running task works for, and who else they claim to be: what a request says of that proves nothing. The
     node itself is believed."""
     caller = _current.get()
     if caller is None:
-        return claimed or ITSELF, ""
+        return claimed or NODE_SUBJECT, ""
     return caller.subject, claimed if claimed != caller.subject else ""
 
 
@@ -140,7 +140,7 @@ def acting_as(caller: Caller | None) -> Iterator[None]:
         _current.reset(before)
 
 
-def not_looking() -> contextlib.AbstractContextManager[None]:
+def masked_reads() -> contextlib.AbstractContextManager[None]:
     """For a block whose answers do not go to the caller: marked values in them are masks, and no read is recorded."""
     caller = _current.get()
     return acting_as(caller and structs.replace(caller, wants_masks=True))

@@ -16,7 +16,7 @@ import time
 from functools import partial
 from typing import Final
 
-LOOK_S: Final = 1.0
+RECHECK_S: Final = 1.0
 """A deadline that came while the machine slept is noticed so long after it woke."""
 
 awake: Final = time.monotonic

@@ -216,13 +216,13 @@ class OutcomeUnknown(ThaiyyalError):
 
 
 _E = TypeVar("_E", bound=ThaiyyalError)
-_PLACES: Final = ("last_event", "exact_until", "position")
+_LOCATION_FIELDS: Final = ("last_event", "exact_until", "position")
 
 
-def places_of(error: ThaiyyalError) -> dict[str, int | None]:
+def error_location(error: ThaiyyalError) -> dict[str, int | None]:
     """Where in a history or an expression it is. From another process an error comes as the first class of its code:
     so these go by their names."""
-    return {name: vars(error)[name] for name in _PLACES if name in vars(error)}
+    return {name: vars(error)[name] for name in _LOCATION_FIELDS if name in vars(error)}
 
 
 def without_frames(error: _E) -> _E:

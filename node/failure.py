@@ -26,7 +26,7 @@ _DEFAULTS: Final[dict[str, dict[str, Any]]] = {
 """Fields of the errors, for answers of versions that leave some out."""
 
 
-class Failure(Struct, frozen=True, array_like=True, tag=3):
+class SerializedError(Struct, frozen=True, array_like=True, tag=3):
     """The call, or the rest of the stream, failed with this error."""
 
     id: int
@@ -36,7 +36,7 @@ class Failure(Struct, frozen=True, array_like=True, tag=3):
     fields: dict[str, Any]
 
 
-def failure_of(call_id: int, error: ThaiyyalError) -> Failure:
+def serialize_error(call_id: int, error: ThaiyyalError) -> SerializedError:
     """The error with all fields that are text, numbers, lists of text, or problems."""
     fields: dict[str, Any] = {}
     for name, value in vars(error).items():
@@ -44,15 +44,15 @@ def failure_of(call_id: int, error: ThaiyyalError) -> Failure:
             continue
         if name == _PROBLEMS:
             fields[name] = [(each.path, each.message, each.code) for each in value[:_PROBLEMS_MAX]]
-        elif _travels(value):
+        elif _is_serializable(value):
             fields[name] = value
     codes = [base.__dict__["code"] for base in type(error).__mro__ if "code" in base.__dict__]
     if error.code not in codes:  # set on the instance
         codes.insert(0, error.code)
-    return Failure(call_id, codes, error.message[:_MESSAGE_LENGTH_MAX], fields)
+    return SerializedError(call_id, codes, error.message[:_MESSAGE_LENGTH_MAX], fields)
 
 
-def error_of(failure: Failure) -> ThaiyyalError:
+def deserialize_error(failure: SerializedError) -> ThaiyyalError:
     """The error to raise. One whose class is not known here is the nearest base that is; its code stays."""
     known = _classes_by_code()
     found = next((known[code] for code in failure.codes if code in known), ThaiyyalError)
@@ -70,7 +70,7 @@ def error_of(failure: Failure) -> ThaiyyalError:
     return error
 
 
-def _travels(value: Any) -> bool:
+def _is_serializable(value: Any) -> bool:
     if value is None or isinstance(value, str | bool | int | float):
         return True
     return isinstance(value, list | tuple) and all(isinstance(each, str | int | float) for each in value)

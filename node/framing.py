@@ -10,7 +10,7 @@ import msgspec
 HEAD_BYTES: Final = 4
 
 
-def framed(message: msgspec.Struct) -> bytes:
+def encode_frame(message: msgspec.Struct) -> bytes:
     """As it is written."""
     data = msgspec.msgpack.encode(message)
     return len(data).to_bytes(HEAD_BYTES, "big") + data
@@ -26,5 +26,5 @@ def read_from_node() -> bytes:
 
 def write_to_node(message: msgspec.Struct) -> None:
     """On stdout."""
-    sys.stdout.buffer.write(framed(message))
+    sys.stdout.buffer.write(encode_frame(message))
     sys.stdout.buffer.flush()

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from node.errors import ThaiyyalError
-from node.sites import NOWHERE, Site, moved
-from workflow.regions import checked_region
+from node.language.policies.regions import checked_region
+from node.sites import NO_SITE, Site, describe_site_conflict
 
 SITE_FILE: Final = "site.json"
 _FILE_BYTES_MAX: Final = 4096
@@ -32,17 +32,17 @@ class SiteDamaged(ThaiyyalError):
     definite = True
 
 
-def remembered_site(data_dir: Path) -> Site | None:
+def load_site(data_dir: Path) -> Site | None:
     """None: the directory is nobody's yet, whatever a first start that failed has left. Raises SiteDamaged, OSError."""
     if not any(os.path.exists(data_dir / name) for name in ("security/cluster.json", "security.old", "raft")):
         return None
     path = data_dir / SITE_FILE
     try:
         with path.open("rb") as file:
-            kept = json.loads(file.read(_FILE_BYTES_MAX))
-        return Site(checked_region(kept["region"]), kept.get("witness") is True)
+            stored = json.loads(file.read(_FILE_BYTES_MAX))
+        return Site(checked_region(stored["region"]), stored.get("witness") is True)
     except FileNotFoundError:
-        return NOWHERE
+        return NO_SITE
     except (ValueError, KeyError, TypeError, RecursionError):
         raise SiteDamaged(
             f'{path} is damaged. It has one line: {{"region": "NAME"}}, of a witness {{"region": "NAME", "witness": '
@@ -50,25 +50,25 @@ def remembered_site(data_dir: Path) -> Site | None:
         ) from None
 
 
-def settled_site(data_dir: Path, asked: Site) -> Site:
+def resolve_site(data_dir: Path, requested: Site) -> Site:
     """With the region that the directory remembers, if `asked` names none. Raises SiteRefused, SiteDamaged, OSError."""
-    known = remembered_site(data_dir)
+    known = load_site(data_dir)
     if known is None:
-        return asked
-    site = asked._replace(region=asked.region or known.region)
-    if why := moved(f"the node in {data_dir}", known, site):
+        return requested
+    site = requested._replace(region=requested.region or known.region)
+    if why := describe_site_conflict(f"the node in {data_dir}", known, site):
         raise SiteRefused(why)
     return site
 
 
-def remember_site(data_dir: Path, site: Site) -> None:
+def save_site(data_dir: Path, site: Site) -> None:
     """Durable when it returns. Raises OSError."""
     path = data_dir / SITE_FILE
     if site.region:
-        kept = {"region": site.region, **({"witness": True} if site.is_witness else {})}
+        stored = {"region": site.region, **({"witness": True} if site.is_witness else {})}
         fresh = path.with_name(f"{SITE_FILE}.new")
         with open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-            file.write(json.dumps(kept) + "\n")
+            file.write(json.dumps(stored) + "\n")
             file.flush()
             os.fsync(file.fileno())
         fresh.replace(path)

@@ -10,7 +10,7 @@ from typing import Final
 
 from node.caller import DEFAULT_TENANT, current_caller
 
-_BETWEEN: Final = "/"  # in no name of a tenant
+_SEPARATOR: Final = "/"  # in no name of a tenant
 
 
 def may_see(tenant: str) -> bool:
@@ -19,7 +19,7 @@ def may_see(tenant: str) -> bool:
     return caller is None or caller.tenant == tenant
 
 
-def seen_tenant() -> str | None:
+def visible_tenant() -> str | None:
     """The only tenant that is there for the present caller; None: all of them."""
     caller = current_caller()
     return None if caller is None else caller.tenant
@@ -27,17 +27,17 @@ def seen_tenant() -> str | None:
 
 def own_tenant() -> str:
     """Whose the names are that the present caller uses."""
-    return seen_tenant() or DEFAULT_TENANT
+    return visible_tenant() or DEFAULT_TENANT
 
 
 def key_of(tenant: str, name: str) -> str:
     """A name as it is kept among those of all tenants. Those of the default tenant stay as they are, if they can."""
-    if tenant == DEFAULT_TENANT and _BETWEEN not in name:
+    if tenant == DEFAULT_TENANT and _SEPARATOR not in name:
         return name
-    return f"{tenant}{_BETWEEN}{name}"
+    return f"{tenant}{_SEPARATOR}{name}"
 
 
 def name_of(key: str) -> tuple[str, str]:
     """(tenant, name) of `key_of`."""
-    tenant, between, name = key.partition(_BETWEEN)
+    tenant, between, name = key.partition(_SEPARATOR)
     return (tenant, name) if between else (DEFAULT_TENANT, key)

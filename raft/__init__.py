@@ -16,7 +16,7 @@ Not here: who may join, addresses and encryption of links (a `Transport` brings 
 
 from raft.driver import Raft
 from raft.effects import ConfigChanged, Role, RoleChanged
-from raft.machine import Event, LeaderReady, NodeStopped, StateMachine, Status
+from raft.machine import Event, LeaderReady, NodeStopped, RaftStatus, StateMachine
 from raft.settings import Settings
 from raft.storage_api import Config, NodeId
 from raft.transport import MemoryNetwork, NoTransport, TcpTransport, Transport
@@ -31,11 +31,11 @@ __all__ = [
     "NodeId",
     "NodeStopped",
     "Raft",
+    "RaftStatus",
     "Role",
     "RoleChanged",
     "Settings",
     "StateMachine",
-    "Status",
     "TcpTransport",
     "Transport",
 ]

@@ -29,16 +29,8 @@ from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from typing import Any
 
-from raft import elections, far, following, leading, reads
-from raft.effects import (
-    ConfigChanged,
-    Effect,
-    InstallSnapshot,
-    Output,
-    ReadRefused,
-    Role,
-    Write,
-)
+from raft import elections, follower_role, leader_role, reads, wan
+from raft.effects import ConfigChanged, Effect, InstallSnapshot, Output, ReadRefused, Role, Write
 from raft.errors import MembershipRefused, NotLeader, Overloaded
 from raft.log import Log, encode_config
 from raft.messages import (
@@ -58,11 +50,11 @@ from raft.messages import (
     VoteReply,
     VoteRequest,
 )
-from raft.progress import Progress
+from raft.progress import FollowerProgress
 from raft.settings import Settings
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry, SnapshotMeta
 
-_LINK_TRIES = 3
+_FAST_PRE_VOTE_ATTEMPTS = 3
 """Pre-votes at the short timeout after the leader's link closed; the others may notice a moment later."""
 
 _DEFERRED_MAX = 4096
@@ -124,16 +116,16 @@ class Core:
         self._round_seen = 0
         self._leader_contact = -inf
         self.leader_heard_at = -inf  # unlike the line above, a link that closes leaves it
-        self._link_tries = 0
+        self._fast_pre_votes_left = 0
         self._campaign_at = -inf
         self._votes: set[str] = set()
         self._refusals: set[str] = set()
-        self._given_way: dict[str, tuple[int, float]] = {}
-        self._way_until = -inf
-        self._behind: dict[str, tuple[int, float]] = {}
+        self._yielded_to: dict[str, tuple[int, float]] = {}
+        self._yield_until = -inf
+        self._lagging_peers: dict[str, tuple[int, float]] = {}
         self._installing: SnapshotMeta | None = None
 
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, FollowerProgress] = {}
         self.term_start = 0
         """Index of the leader's own no-op."""
         self._match_dirty = False
@@ -251,25 +243,25 @@ class Core:
         self.applied_index = index
         self.log.trim(min(index, self.synced_index))
 
-    def stir(self) -> None:
+    def record_activity(self) -> None:
         """Something goes on that the log does not show: a leader is not to rest for a while."""
         self._quiet_beats = 0
 
     def link_closed(self, now: float, peer: str) -> None:
         """The link to `peer` closed. If it was the leader it has probably died: ask around soon. Safe,
         because the others refuse as long as they hear from it."""
-        self.stir()
+        self.record_activity()
         if self.round_trip_s and peer in self.progress:
             self.progress[peer].snapshot_retry_at = now  # chunks under way went with the link
         if peer == self.leader_id and self.role is Role.FOLLOWER:
             self._leader_contact = -inf
-            self._given_way, self._behind = {}, {}
+            self._yielded_to, self._lagging_peers = {}, {}
             if self._settings.is_reluctant:
                 self._election_deadline = min(
                     self._election_deadline, now + self._settings.election_timeout_max_s
                 )
                 return
-            self._link_tries = _LINK_TRIES
+            self._fast_pre_votes_left = _FAST_PRE_VOTE_ATTEMPTS
             self._election_deadline = min(
                 self._election_deadline, now + self._rng.random() * self._settings.link_closed_timeout_s
             )
@@ -346,7 +338,7 @@ class Core:
             target = max(voters, key=lambda peer: (self.progress[peer].match, peer))
         if target not in self.log.config.voters or target == self.node_id:
             raise MembershipRefused(f"{target} is not another voter, so it cannot lead")
-        self.stir()
+        self.record_activity()
         self.transfer_target = target
         self._transfer_deadline = now + self._settings.transfer_timeout_s + 2 * self.round_trip_s
         self._transfer_sent = False
@@ -478,7 +470,7 @@ class Core:
             assert not self.progress
 
     # far.py
-    bytes_come = far.bytes_come
+    on_partial_frame = wan.on_partial_frame
 
     # elections.py
     _hears_leader = elections.hears_leader
@@ -499,24 +491,24 @@ class Core:
     _become_leader = elections.become_leader
 
     # leading.py
-    _append_own = leading.append_own
-    _track_members = leading.track_members
-    _config_changed = leading.config_changed
-    _check_caught_up = leading.check_caught_up
-    _lead = leading.lead
-    _advance_commit = leading.advance_commit
-    _leave = leading.leave
-    _notice_commit = leading.notice_commit
-    _heartbeat = leading.heartbeat
-    _tick_leader = leading.tick_leader
-    _replicate = leading.replicate
-    _send_append = leading.send_append
-    _on_append_reply = leading.on_append_reply
-    _on_append_reject = leading.on_append_reject
-    _on_heartbeat_reply = leading.on_heartbeat_reply
-    _start_snapshot = leading.start_snapshot
-    _ask_snapshot_offset = leading.ask_snapshot_offset
-    _on_snapshot_reply = leading.on_snapshot_reply
+    _append_own = leader_role.append_own
+    _track_members = leader_role.track_members
+    _config_changed = leader_role.config_changed
+    _check_caught_up = leader_role.check_caught_up
+    _lead = leader_role.lead
+    _advance_commit = leader_role.advance_commit
+    _leave = leader_role.leave
+    _notice_commit = leader_role.notice_commit
+    _heartbeat = leader_role.heartbeat
+    _tick_leader = leader_role.tick_leader
+    _replicate = leader_role.replicate
+    _send_append = leader_role.send_append
+    _on_append_reply = leader_role.on_append_reply
+    _on_append_reject = leader_role.on_append_reject
+    _on_heartbeat_reply = leader_role.on_heartbeat_reply
+    _start_snapshot = leader_role.start_snapshot
+    _ask_snapshot_offset = leader_role.ask_snapshot_offset
+    _on_snapshot_reply = leader_role.on_snapshot_reply
 
     # reads.py
     _refuse_forwarded = reads.refuse_forwarded
@@ -528,11 +520,11 @@ class Core:
     _on_read_reply = reads.on_read_reply
 
     # following.py
-    _hear_leader = following.hear_leader
-    _on_append = following.on_append
-    _skip_known = following.skip_known
-    _truncate = following.truncate
-    _follow_commit = following.follow_commit
-    _acknowledge = following.acknowledge
-    _on_heartbeat = following.on_heartbeat
-    _on_snapshot_chunk = following.on_snapshot_chunk
+    _hear_leader = follower_role.hear_leader
+    _on_append = follower_role.on_append
+    _skip_known = follower_role.skip_known
+    _truncate = follower_role.truncate
+    _follow_commit = follower_role.follow_commit
+    _acknowledge = follower_role.acknowledge
+    _on_heartbeat = follower_role.on_heartbeat
+    _on_snapshot_chunk = follower_role.on_snapshot_chunk

@@ -50,26 +50,32 @@ from raft.errors import (
 from raft.files import DirectoryLock
 from raft.journal import FileJournal
 from raft.log import encode_config
-from raft.machine import Counters, Event, LeaderReady, Meter, NodeStopped, StateMachine, Status
-from raft.messages import Append, Message, decode_commands, decode_known, encode_frame, into_frames
-from raft.proposals import COMMAND_OVERHEAD_BYTES, Proposals, fail_futures
-from raft.readers import Readers
-from raft.recovery import found, identity, make_core, reconcile, restore
-from raft.settings import Settings
-from raft.snapshots import FileSnapshotStore
-from raft.snapshotting import Snapshotting
-from raft.storage_api import (
-    KIND_COMMANDS,
-    KIND_CONFIG,
-    KIND_NOOP,
-    Config,
-    Journal,
-    SnapshotStore,
+from raft.machine import Event, LeaderReady, NodeStopped, RaftCounters, RaftMeter, RaftStatus, StateMachine
+from raft.messages import (
+    Append,
+    Message,
+    decode_commands,
+    decode_known_messages,
+    encode_frame,
+    split_into_frames,
 )
+from raft.proposals import COMMAND_OVERHEAD_BYTES, ProposalQueue, fail_futures
+from raft.readers import PendingReads
+from raft.recovery import (
+    bootstrap_log,
+    load_or_create_node_id,
+    make_core,
+    reconcile_journal,
+    restore_state_machine,
+)
+from raft.settings import Settings
+from raft.snapshot_manager import SnapshotManager
+from raft.snapshots import FileSnapshotStore
+from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, KIND_NOOP, Config, Journal, SnapshotStore
 from raft.transport import NoTransport, Transport
-from raft.workers import Worker
+from raft.workers import WorkerThread
 
-__all__ = ["LeaderReady", "NodeStopped", "Raft", "StateMachine", "Status"]
+__all__ = ["LeaderReady", "NodeStopped", "Raft", "RaftStatus", "StateMachine"]
 
 log = logging.getLogger("raft")
 
@@ -94,10 +100,10 @@ class Raft:
         transport: Transport,
         settings: Settings,
         lock: DirectoryLock,
-        journal_worker: Worker,
-        snapshot_worker: Worker,
+        journal_worker: WorkerThread,
+        snapshot_worker: WorkerThread,
         applied_index: int,
-        meter: Meter | None = None,
+        meter: RaftMeter | None = None,
     ) -> None:
         self._core = core
         self._journal = journal
@@ -109,14 +115,14 @@ class Raft:
         self._journal_worker = journal_worker
         self._snapshot_worker = snapshot_worker
         self._loop = asyncio.get_running_loop()
-        self._counters = Counters()
+        self._counters = RaftCounters()
         self._meter = meter
         self._listeners: list[Callable[[Event], None]] = []
 
-        self._proposals = Proposals(settings, self._counters, meter)
+        self._proposals = ProposalQueue(settings, self._counters, meter)
         self._storage_full = False
-        self._readers = Readers()
-        self._at_heartbeat: list[Callable[[], None]] = []
+        self._readers = PendingReads()
+        self._heartbeat_callbacks: list[Callable[[], None]] = []
         self._reads_count = 0
 
         self._applied_index = applied_index
@@ -131,7 +137,7 @@ class Raft:
         self._failure: BaseException | None = None
         self._closed = False
         self._stopped = asyncio.Event()
-        self._snapshotting = Snapshotting(
+        self._snapshot_manager = SnapshotManager(
             core=core,
             journal=journal,
             store=snapshots,
@@ -161,10 +167,10 @@ class Raft:
         settings: Settings | None = None,
         rng: random.Random | None = None,
         listener: Callable[[Event], None] | None = None,
-        meter: Meter | None = None,
+        meter: RaftMeter | None = None,
         journal: Journal | None = None,
         snapshots: SnapshotStore | None = None,
-        workers: Callable[[str, asyncio.AbstractEventLoop], Worker] = Worker,
+        workers: Callable[[str, asyncio.AbstractEventLoop], WorkerThread] = WorkerThread,
     ) -> Raft:
         """Start the member whose log is in `<data_dir>/raft`, restoring snapshot and log; a new one if
         there is none.
@@ -185,14 +191,16 @@ class Raft:
         lock: DirectoryLock | None = None
         try:
             lock = await journal_worker.run(lambda: DirectoryLock(directory))
-            name = await journal_worker.run(lambda: identity(directory, node_id))
+            name = await journal_worker.run(lambda: load_or_create_node_id(directory, node_id))
             if journal is None:
                 journal = await journal_worker.run(lambda: FileJournal.open(directory / "journal"))
             if snapshots is None:
                 snapshots = await snapshot_worker.run(lambda: FileSnapshotStore.open(directory / "snapshots"))
-            await journal_worker.run(lambda: found(journal, snapshots, name, initial_voters))
-            await journal_worker.run(lambda: reconcile(journal, snapshots))
-            applied = await snapshot_worker.run(lambda: restore(journal, snapshots, state_machine))
+            await journal_worker.run(lambda: bootstrap_log(journal, snapshots, name, initial_voters))
+            await journal_worker.run(lambda: reconcile_journal(journal, snapshots))
+            applied = await snapshot_worker.run(
+                lambda: restore_state_machine(journal, snapshots, state_machine)
+            )
             raft = cls(
                 core=make_core(
                     journal,
@@ -237,10 +245,10 @@ class Raft:
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
-        self._abandon(Stopped("the node was closed"))
-        if self._snapshotting.background is not None:
-            self._snapshotting.background.cancel()
-            await asyncio.gather(self._snapshotting.background, return_exceptions=True)
+        self._fail_pending(Stopped("the node was closed"))
+        if self._snapshot_manager.background is not None:
+            self._snapshot_manager.background.cancel()
+            await asyncio.gather(self._snapshot_manager.background, return_exceptions=True)
         await self._transport.close()
         await self._journal_worker.close()
         await self._snapshot_worker.close()
@@ -277,9 +285,9 @@ class Raft:
         """When another member has last spoken here as the leader, on the loop's clock; -inf: never."""
         return self._core.leader_heard_at
 
-    def status(self) -> Status:
+    def status(self) -> RaftStatus:
         core, counters = self._core, self._counters
-        return Status(
+        return RaftStatus(
             node_id=core.node_id,
             role=core.role,
             term=core.term,
@@ -374,11 +382,11 @@ class Raft:
     def call_at_heartbeat(self, callback: Callable[[], None]) -> None:
         """Call it once, when this member as a leader next sends heartbeats. A read barrier that begins in that turn of
         the loop costs no frame of its own."""
-        self._at_heartbeat.append(callback)
+        self._heartbeat_callbacks.append(callback)
 
-    def stir(self) -> None:
+    def record_activity(self) -> None:
         """Something goes on that the log does not show: heartbeats are to be frequent for a while."""
-        self._core.stir()
+        self._core.record_activity()
         if self._core.rests:
             self._schedule_pump()
 
@@ -388,7 +396,7 @@ class Raft:
 
     async def snapshot(self) -> int:
         """Store a snapshot of the applied state now and drop the log below it. Returns its index."""
-        return await self._snapshotting.make()
+        return await self._snapshot_manager.create()
 
     async def scrub(self, make_durable: Callable[[], Awaitable[None]], *, wait_s: float) -> None:
         """Take every entry that is applied now, and every snapshot from before, off the disk and out of memory; a new
@@ -396,7 +404,7 @@ class Raft:
 
         `make_durable` returns when the state machine's store and snapshots have what is applied at its call. Raises
         Unavailable when the end of the log is not committed within `wait_s`; StorageFull, StorageFailed, Stopped."""
-        await self._snapshotting.scrub(make_durable, wait_s)
+        await self._snapshot_manager.scrub(make_durable, wait_s)
 
     async def wait_leader(self) -> str:
         """The leader's id, as soon as one is known here."""
@@ -421,11 +429,11 @@ class Raft:
 
         The same call changes the address of a learner. Raises NotLeader, MembershipRefused;
         OutcomeUnknown."""
-        return await self._change(membership.with_learner(self._core.log.config, node_id, address))
+        return await self._commit_config(membership.with_learner(self._core.log.config, node_id, address))
 
     async def promote(self, node_id: str) -> int:
         """Make a learner that has caught up a voter. Errors as `add_learner`."""
-        return await self._change(membership.promoted(self._core.log.config, node_id))
+        return await self._commit_config(membership.with_voter(self._core.log.config, node_id))
 
     async def remove(self, node_id: str) -> int:
         """Take a member out. A leader that is to remove itself hands leadership over first and raises
@@ -434,12 +442,12 @@ class Raft:
         if node_id == self.node_id and self._core.role is Role.LEADER:
             await self.transfer_leadership()
             raise self._not_leader()
-        return await self._change(membership.without(self._core.log.config, node_id))
+        return await self._commit_config(membership.without_member(self._core.log.config, node_id))
 
-    async def _change(self, config: Config) -> int:
+    async def _commit_config(self, config: Config) -> int:
         """Into the log, and committed."""
         self._raise_if_stopped()
-        if not self._journal.has_room(len(encode_config(config)), use_reserve=True):
+        if not self._journal.has_space(len(encode_config(config)), use_reserve=True):
             raise self._no_space()
         index = self._core.propose_config(config)
         applied = self._proposals.wait(index)
@@ -455,8 +463,8 @@ class Raft:
         chosen = self._core.transfer(self._loop.time(), target)
         term = self._core.term
         self._schedule_pump()
-        patience_s = self._settings.transfer_timeout_s + self._settings.election_timeout_max_s
-        deadline = self._loop.time() + patience_s + 3 * self._core.round_trip_s
+        timeout_s = self._settings.transfer_timeout_s + self._settings.election_timeout_max_s
+        deadline = self._loop.time() + timeout_s + 3 * self._core.round_trip_s
         while self._loop.time() < deadline:
             self._raise_if_stopped()
             core = self._core
@@ -475,7 +483,7 @@ class Raft:
         if not self._is_running():
             return
         try:
-            messages, unknown = decode_known(frame)
+            messages, unknown = decode_known_messages(frame)
             self._counters.messages_unknown += unknown
         except ValueError as error:
             self._counters.frames_refused += 1
@@ -487,9 +495,9 @@ class Raft:
         core = self._core
         try:
             if not messages and not unknown:
-                core.bytes_come(now, sender)
+                core.on_partial_frame(now, sender)
             for message in messages:
-                if type(message) is Append and message.entries and not self._has_room_for(message):
+                if type(message) is Append and message.entries and not self._has_space_for(message):
                     continue  # as if lost; the leader asks again, and there may be space by then
                 core.handle(now, sender, message)
         except Exception as error:
@@ -497,15 +505,15 @@ class Raft:
             return
         self._schedule_pump()
 
-    def _has_room_for(self, message: Append) -> bool:
+    def _has_space_for(self, message: Append) -> bool:
         size = sum([len(entry.payload) for entry in message.entries])
-        room = self._journal.has_room(size + 64 * len(message.entries), use_reserve=True)
-        if not room and not self._storage_full:
+        has_space = self._journal.has_space(size + 64 * len(message.entries), use_reserve=True)
+        if not has_space and not self._storage_full:
             log.error(
                 "disk full, entries refused", extra={"event": "raft.storage_full", "node_id": self.node_id}
             )
-        self._storage_full = not room
-        return room
+        self._storage_full = not has_space
+        return has_space
 
     def _on_link_closed(self, peer: str) -> None:
         if self._failure is None and not self._closed:
@@ -526,7 +534,7 @@ class Raft:
                 self._fail(error)
                 return
             if self._core.heartbeat_at != heartbeat_at:
-                callbacks, self._at_heartbeat = self._at_heartbeat, []
+                callbacks, self._heartbeat_callbacks = self._heartbeat_callbacks, []
                 for callback in callbacks:
                     callback()
             self._schedule_pump()
@@ -558,28 +566,28 @@ class Raft:
             return
         try:
             if self._readers.new:
-                self._core.read(self._readers.ask())
+                self._core.read(self._readers.start_batch())
             if self._proposals.queue and not self._syncing:
-                self._take_commands()
-            self._carry_out(self._core.output(self._loop.time()))
+                self._append_queued_commands()
+            self._process_output(self._core.output(self._loop.time()))
         except Exception as error:
             self._fail(error)
 
-    def _take_commands(self) -> None:
+    def _append_queued_commands(self) -> None:
         """Into the log with what waits, if there is room."""
         core, settings, proposals = self._core, self._settings, self._proposals
         if core.role is not Role.LEADER or core.transfer_target is not None:
             return
         if core.uncommitted_bytes > settings.uncommitted_bytes_max:
             return
-        if not self._journal.has_room(proposals.queued_bytes + 64 * len(proposals.queue)):
+        if not self._journal.has_space(proposals.queued_bytes + 64 * len(proposals.queue)):
             if not self._storage_full:
                 log.error(
                     "disk full, commands refused",
                     extra={"event": "raft.storage_full", "node_id": self.node_id},
                 )
             self._storage_full = True
-            proposals.refuse_queue(self._no_space())
+            proposals.reject_queued(self._no_space())
             return
         self._storage_full = False
         # Whoever waits is noted before the core acts: whatever goes wrong there, each gets an answer.
@@ -587,7 +595,7 @@ class Raft:
             proposals.pack(core.log.last_index + 1, settings.uncommitted_bytes_max - core.uncommitted_bytes)
         )
 
-    def _carry_out(self, output: Output) -> None:
+    def _process_output(self, output: Output) -> None:
         if output.writes:
             journal = self._journal
             for write in output.writes:
@@ -602,7 +610,7 @@ class Raft:
             self._send(output.messages)
         for effect in output.effects:
             self._perform(effect)
-        if output.apply_to > self._applied_index and not self._snapshotting.installing:
+        if output.apply_to > self._applied_index and not self._snapshot_manager.installing:
             self._apply(output.apply_to)
         self._arm_timer()
 
@@ -642,7 +650,7 @@ class Raft:
             batches.setdefault(to, []).append(message)
         for to, batch in batches.items():
             if len(batch) > 1:
-                for part in into_frames(batch, self._settings.frame_bytes_max // 2):
+                for part in split_into_frames(batch, self._settings.frame_bytes_max // 2):
                     transport.send(to, encode_frame(part))
             else:
                 transport.send(to, encode_frame(batch))
@@ -676,7 +684,7 @@ class Raft:
                 counters.commands_applied += len(commands)
                 log_bytes += len(entry.payload)
                 if waiting and waiting[0][0] == index:
-                    self._proposals.answer(results if entry.kind == KIND_COMMANDS else (index,))
+                    self._proposals.resolve_next(results if entry.kind == KIND_COMMANDS else (index,))
             counters.entries_applied += len(entries)
             if perf_counter() >= until:
                 break
@@ -686,7 +694,7 @@ class Raft:
         self._readers.applied(applied)
         if core.role is Role.LEADER:
             self._note_leader_ready()
-        self._snapshotting.applied(applied - first, log_bytes)
+        self._snapshot_manager.applied(applied - first, log_bytes)
         if applied < target or core.has_waiting_reads or (self._proposals.queue and not self._syncing):
             self._schedule_pump()
 
@@ -694,7 +702,7 @@ class Raft:
         core = self._core
         if self._leader_ready_term != core.term and core.applied_index >= core.term_start:
             self._leader_ready_term = core.term
-            self._tell(LeaderReady(core.term))
+            self._emit(LeaderReady(core.term))
 
     # -- effects -----------------------------------------------------------------------------------
 
@@ -709,13 +717,13 @@ class Raft:
         elif isinstance(effect, ConfigChanged):
             self._set_members(effect.config)
             log.info("members changed", extra={"event": "raft.members_changed", "log_index": effect.index})
-            self._tell(effect)
+            self._emit(effect)
         elif isinstance(effect, ReadSnapshot):
-            self._snapshotting.read(effect)
+            self._snapshot_manager.read(effect)
         elif isinstance(effect, ReceiveSnapshot):
-            self._snapshotting.receive(effect)
+            self._snapshot_manager.receive(effect)
         else:
-            self._snapshotting.install(effect)
+            self._snapshot_manager.install(effect)
 
     def _snapshot_installed(self, index: int) -> None:
         self._applied_index = index
@@ -738,7 +746,7 @@ class Raft:
                 "leader_id": change.leader_id,
             },
         )
-        self._tell(change)
+        self._emit(change)
 
     def _lose_leadership(self, change: RoleChanged) -> None:
         def unknown(index: int) -> RaftError:
@@ -747,8 +755,8 @@ class Raft:
                 "committed; it may still commit: ask for the outcome before repeating it"
             )
 
-        self._proposals.give_up(unknown)
-        self._proposals.refuse_queue(self._not_leader())
+        self._proposals.fail_in_flight(unknown)
+        self._proposals.reject_queued(self._not_leader())
 
     def _set_members(self, config: Config) -> None:
         members = {**config.learners, **config.voters}
@@ -757,7 +765,7 @@ class Raft:
 
     # -- ends --------------------------------------------------------------------------------------
 
-    def _tell(self, event: Event) -> None:
+    def _emit(self, event: Event) -> None:
         for listener in self._listeners:
             listener(event)
 
@@ -775,19 +783,19 @@ class Raft:
             self._timer.cancel()
         stopped = Stopped(f"the node stopped: {error}")
         stopped.__cause__ = error
-        self._abandon(stopped)
+        self._fail_pending(stopped)
         self._leader_changed.set()
         self._stopped.set()
-        self._tell(NodeStopped(error))
+        self._emit(NodeStopped(error))
 
-    def _abandon(self, reason: Stopped) -> None:
+    def _fail_pending(self, reason: Stopped) -> None:
         def unknown(index: int) -> RaftError:
             error = OutcomeUnknown(f"{reason}; entry {index} may still commit on the others")
             error.__cause__ = reason.__cause__
             return error
 
-        self._proposals.give_up(unknown)
-        self._proposals.refuse_queue(reason)
+        self._proposals.fail_in_flight(unknown)
+        self._proposals.reject_queued(reason)
         fail_futures(self._readers.take_all(), reason)
 
     def _is_running(self) -> bool:

@@ -5,20 +5,9 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from raft import far
-from raft.effects import (
-    ReadRefused,
-    Role,
-    RoleChanged,
-    WriteTermVote,
-)
-from raft.messages import (
-    PreVoteReply,
-    PreVoteRequest,
-    TimeoutNow,
-    VoteReply,
-    VoteRequest,
-)
+from raft import wan
+from raft.effects import ReadRefused, Role, RoleChanged, WriteTermVote
+from raft.messages import PreVoteReply, PreVoteRequest, TimeoutNow, VoteReply, VoteRequest
 from raft.quorum import has_quorum
 from raft.storage_api import KIND_NOOP, Entry
 
@@ -40,9 +29,9 @@ def _timeout_min_s(core: Core) -> float:
 def reset_election_timer(core: Core, now: float, *, rests: bool = False) -> None:
     """A new time until this node campaigns, drawn anew. `rests`: its leader says so."""
     core.rests = rests
-    least = _timeout_min_s(core)
+    timeout_min_s = _timeout_min_s(core)
     core._election_deadline = (
-        now + least + core._rng.random() * (core._settings.election_timeout_max_s - least)
+        now + timeout_min_s + core._rng.random() * (core._settings.election_timeout_max_s - timeout_min_s)
     )
     if core._settings.is_reluctant:
         core._election_deadline += core._settings.election_timeout_max_s
@@ -67,7 +56,7 @@ def set_term_vote(core: Core, term: int, voted_for: str) -> None:
 
 def become_follower(core: Core, now: float, term: int, leader_id: str | None) -> None:
     """Enter `term` (or stay in it) as a follower of `leader_id`."""
-    was = (core.role, core.term, core.leader_id)
+    previous = (core.role, core.term, core.leader_id)
     if term > core.term:
         core._set_term_vote(term, "")
         core._verified = core.commit_index
@@ -76,15 +65,15 @@ def become_follower(core: Core, now: float, term: int, leader_id: str | None) ->
     if core.role is Role.LEADER:
         core._stop_leading()
         core._verified = core.commit_index
-    if core.role is not Role.FOLLOWER or term > was[1]:
+    if core.role is not Role.FOLLOWER or term > previous[1]:
         core._reset_election_timer(now)
     core.role = Role.FOLLOWER
     core.leader_id = leader_id
     if leader_id is not None:
-        core._link_tries = 0
-    if leader_id != was[2] or term > was[1]:
+        core._fast_pre_votes_left = 0
+    if leader_id != previous[2] or term > previous[1]:
         core._refuse_forwarded()
-    if (core.role, core.term, core.leader_id) != was:
+    if (core.role, core.term, core.leader_id) != previous:
         core._effects.append(RoleChanged(core.role, core.term, core.leader_id))
 
 
@@ -109,19 +98,19 @@ def stop_leading(core: Core) -> None:
 
 def campaign_pre(core: Core, now: float) -> None:
     """Ask whether an election could be won, before raising the term (dissertation, section 9.6)."""
-    was = (core.role, core.leader_id)
+    previous = (core.role, core.leader_id)
     core.role = Role.PRECANDIDATE
     core.leader_id = None
     core._refuse_forwarded()
     core._votes = {core.node_id}
     core._refusals = set()
     core._reset_election_timer(now)
-    if core._link_tries:
-        core._link_tries -= 1
+    if core._fast_pre_votes_left:
+        core._fast_pre_votes_left -= 1
         core._election_deadline = now + (0.5 + core._rng.random()) * core._settings.link_closed_timeout_s
     else:
-        far.wait_for_answers(core, now)
-    if was != (core.role, core.leader_id):
+        wan.extend_election_deadline(core, now)
+    if previous != (core.role, core.leader_id):
         core._effects.append(RoleChanged(core.role, core.term, None))
     if core._has_votes():
         core._campaign(now, transfer=False)
@@ -144,7 +133,7 @@ def campaign(core: Core, now: float, *, transfer: bool) -> None:
     core._votes = set()
     core._refusals = set()
     core._reset_election_timer(now)
-    far.wait_for_answers(core, now)
+    wan.extend_election_deadline(core, now)
     core._campaign_at = now
     core._effects.append(RoleChanged(core.role, core.term, None))
     request = VoteRequest(core.term, core.log.last_index, core.log.last_term, transfer)
@@ -167,11 +156,11 @@ def on_pre_vote_request(core: Core, now: float, sender: str, message: PreVoteReq
     core._send(sender, PreVoteReply(message.term if granted else core.term, granted))
     if core.round_trip_s or core._settings.is_reluctant:
         if granted:
-            far.give_way(core, now, sender, message)
+            wan.yield_candidacy(core, now, sender, message)
         elif not core._hears_leader(now) and not core.log.is_up_to_date(
             message.last_index, message.last_term
         ):
-            far.stand_instead(core, now, sender)
+            wan.campaign_sooner(core, now, sender)
 
 
 def on_pre_vote_reply(core: Core, now: float, sender: str, message: PreVoteReply) -> None:
@@ -197,7 +186,7 @@ def on_vote_request(core: Core, now: float, sender: str, message: VoteRequest) -
             core._set_term_vote(core.term, sender)
         core._become_follower(now, core.term, None)
         core._reset_election_timer(now)
-        far.wait_for_answers(core, now)
+        wan.extend_election_deadline(core, now)
     core._send(sender, VoteReply(core.term, granted))
 
 
@@ -216,13 +205,13 @@ def count_vote(core: Core, now: float, voter: str) -> None:
     """One more for this node: with a majority it leads."""
     if voter == core.node_id and voter not in core._votes:
         # The others need as long for their votes as this node needed to sync its own.
-        patience_s = now - core._campaign_at
-        if core._link_tries:
+        wait_s = now - core._campaign_at
+        if core._fast_pre_votes_left:
             # The leader is known to be gone: if votes split, nobody has to wait for its word again.
-            patience_s = max(core._settings.link_closed_timeout_s, patience_s)
-        if core._link_tries or now + 2 * patience_s > core._election_deadline:
-            core._election_deadline = now + (1.0 + core._rng.random()) * patience_s
-            far.wait_for_answers(core, now)
+            wait_s = max(core._settings.link_closed_timeout_s, wait_s)
+        if core._fast_pre_votes_left or now + 2 * wait_s > core._election_deadline:
+            core._election_deadline = now + (1.0 + core._rng.random()) * wait_s
+            wan.extend_election_deadline(core, now)
     core._votes.add(voter)
     if core._has_votes():
         core._become_leader(now)
@@ -237,7 +226,7 @@ def become_leader(core: Core, now: float) -> None:
     """It has a majority of this term, and writes an entry of its own."""
     core.role = Role.LEADER
     core.leader_id = core.node_id
-    core._link_tries = 0
+    core._fast_pre_votes_left = 0
     core._round = 0
     core.progress = {}
     core._track_members(now)

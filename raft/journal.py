@@ -48,12 +48,12 @@ _SPARE_NAME = re.compile(r"spare-(\d+)")
 _OFFSET_BITS = 32  # a position is (sequence << 32) | offset: it only ever grows along the log
 _OFFSET_MASK = (1 << _OFFSET_BITS) - 1
 _SPACE_ERRORS = (errno.ENOSPC, errno.EDQUOT)
-_ROOM_MARGIN_BYTES = 4096  # frames' own bytes and a segment's unused end, when asked by payload size
+_SPACE_MARGIN_BYTES = 4096  # frames' own bytes and a segment's unused end, when asked by payload size
 _READ_AHEAD_BYTES = 4096
 _NOTHING_CACHED = 1 << 63  # above any index, while the journal is being recovered
 _first_index = attrgetter("first")
 
-_ADVICE = (
+_RECOVERY_ADVICE = (
     "The node does not start, because entries that it had acknowledged may be missing. If the other "
     "voters are well, move this node's data directory away and let it join as a new node; else restore it "
     "from a backup."
@@ -111,7 +111,7 @@ class _Segment:
 
 
 @dataclass(slots=True)
-class _Run:
+class _FrameRun:
     """Frames that stand one behind the other in a segment, waiting to be written."""
 
     segment: _Segment
@@ -148,10 +148,10 @@ class FileJournal:
         self._spares: list[_Segment] = []
         self._spare_count = 0
         self._offset = 0  # where the next frame goes in the last segment
-        self._runs: list[_Run] = []
+        self._runs: list[_FrameRun] = []
         self._buffered_bytes = 0
         # Cuts that are not on the disk: (where their frame ends, oldest segment that has what they cut).
-        self._buffered_cuts: list[tuple[int, int]] = []
+        self._buffered_truncations: list[tuple[int, int]] = []
         self._written_position = 0  # everything before is in the files
         self._synced_position = 0  # everything before is on the disk
 
@@ -162,7 +162,7 @@ class FileJournal:
         self._failure: StorageFailed | None = None
         self._closed = False
         self._space_short = False
-        self._space_asked_at: float | None = None
+        self._allocation_tried_at: float | None = None
         self._torn_bytes = 0
 
     @classmethod
@@ -311,7 +311,7 @@ class FileJournal:
                 raise ValueError(f"an entry of {size} bytes is larger than a segment of the journal")
             self._reserve_space(entries, cuts=first <= last)
             if first <= last:
-                self._cut(first - 1)
+                self._truncate_after(first - 1)
             for entry in entries:
                 self._append_entry(entry)
             self._trim_cache()
@@ -333,7 +333,7 @@ class FileJournal:
                     f"for {self.voted_for!r}"
                 )
             self._reserve_space([Entry(0, 0, 0, vote)], cuts=False)
-            self._put(FrameKind.STATE, 0, 0, term, vote)
+            self._buffer_frame(FrameKind.STATE, 0, 0, term, vote)
             self._term = term
             self._vote = vote
 
@@ -346,8 +346,8 @@ class FileJournal:
                     f"the log cannot go back to {index}: entries up to {self._base_index} are gone"
                 )
             self._reserve_space([Entry(0, 0, 0, b"")], cuts=False)
-            self._put(FrameKind.RESET, 0, index, term, b"")
-            self._buffered_cuts.append((self._end_position(), self._segments[0].sequence))
+            self._buffer_frame(FrameKind.RESET, 0, index, term, b"")
+            self._buffered_truncations.append((self._end_position(), self._segments[0].sequence))
             self._forget_all(index, term)
 
     def roll(self) -> int:
@@ -357,21 +357,23 @@ class FileJournal:
             self._raise_if_unusable()
             self._reserve_spares(1)
             segment = self._roll()
-            self._put(FrameKind.STATE, 0, 0, self._term, self._vote)  # it gets its name with its first frame
+            self._buffer_frame(
+                FrameKind.STATE, 0, 0, self._term, self._vote
+            )  # it gets its name with its first frame
             return segment.sequence
 
-    def has_room(self, size: int, *, use_reserve: bool = False) -> bool:
+    def has_space(self, size: int, *, use_reserve: bool = False) -> bool:
         """Whether `size` more payload bytes certainly fit on the disk.
 
         A part of the preallocated space is a reserve: it counts only with `use_reserve`. False means that the
         disk is full; it is asked again at most every `retry_space_after_s`.
         """
-        needed = size + _ROOM_MARGIN_BYTES + (0 if use_reserve else self._settings.reserve_bytes)
+        needed = size + _SPACE_MARGIN_BYTES + (0 if use_reserve else self._settings.reserve_bytes)
         with self._lock:
             if self._failure is not None or self._closed:
                 return False
-            while self._room() < needed:
-                if not self._space_may_be_asked() or not self._make_spare():
+            while self._available_bytes() < needed:
+                if not self._may_try_allocation() or not self._make_spare():
                     return False
             return True
 
@@ -400,26 +402,26 @@ class FileJournal:
                 raise
             with self._lock:
                 self._written_position = self._synced_position = target
-                self._buffered_cuts = [cut for cut in self._buffered_cuts if cut[0] > target]
+                self._buffered_truncations = [cut for cut in self._buffered_truncations if cut[0] > target]
                 self._trim_cache()
                 if len(runs) > 1:
                     self._close_old_segments(self._segments[-1], in_use=target >> _OFFSET_BITS)
-                wants_spare = not self._spares and self._space_may_be_asked()
+                wants_spare = not self._spares and self._may_try_allocation()
             if wants_spare:
                 self._make_spare()
 
-    def _write_and_sync(self, runs: list[_Run]) -> None:
+    def _write_and_sync(self, runs: list[_FrameRun]) -> None:
         segment = self._segment_of(self._synced_position >> _OFFSET_BITS)
         for run in runs:
             if run.segment is not segment:
                 # The old segment is complete on the disk before the next one exists under its name.
                 self._files.sync_data(segment.descriptor)
                 segment = run.segment
-                self._give_name(segment)
+                self._activate_segment(segment)
             self._files.write_at(segment.descriptor, run.parts, run.offset)
         self._files.sync_data(segment.descriptor)
 
-    def _give_name(self, segment: _Segment) -> None:
+    def _activate_segment(self, segment: _Segment) -> None:
         """Turn a spare into the segment that its head says."""
         head = segment.head
         assert head is not None
@@ -460,7 +462,7 @@ class FileJournal:
         index = max(index, self._base_index)
         if index < self._last_index:
             keep = min(keep, self._segment_with(index + 1).sequence)
-        for _, oldest_needed in self._buffered_cuts:
+        for _, oldest_needed in self._buffered_truncations:
             keep = min(keep, oldest_needed)
         dropped = [segment for segment in self._segments if segment.sequence < keep]
         if not dropped:
@@ -471,7 +473,9 @@ class FileJournal:
             term = self._term_at(base_index)
             self._term_runs = [(base_index, term), *(run for run in self._term_runs if run[0] > base_index)]
             self._base_index = base_index
-            self._config_indexes = [held for held in self._config_indexes if held > base_index]
+            self._config_indexes = [
+                config_index for config_index in self._config_indexes if config_index > base_index
+            ]
             for gone in range(self._cache_first, base_index + 1):
                 self._cached_bytes -= len(self._cache.pop(gone).payload)
             self._cache_first = max(self._cache_first, base_index + 1)
@@ -502,7 +506,7 @@ class FileJournal:
         checksum = crc32(payload, crc32(header, segment.salt))
         runs = self._runs
         if not runs or runs[-1].segment is not segment:
-            runs.append(_Run(segment, offset))
+            runs.append(_FrameRun(segment, offset))
         runs[-1].parts += (_pack_checksum(checksum), header, payload, fmt.TRAILER)
         self._offset = offset + size
         self._buffered_bytes += size
@@ -515,7 +519,7 @@ class FileJournal:
         if entry.kind == KIND_CONFIG:
             self._config_indexes.append(entry.index)
 
-    def _put(self, kind: FrameKind, tag: int, index: int, term: int, payload: bytes) -> None:
+    def _buffer_frame(self, kind: FrameKind, tag: int, index: int, term: int, payload: bytes) -> None:
         size = len(payload) + fmt.FRAME_OVERHEAD_BYTES
         segment = self._segments[-1]
         if self._offset + size > segment.limit:
@@ -525,17 +529,17 @@ class FileJournal:
         header = _pack_header(len(payload), index, term, known, kind, tag, fmt.FRAME_MAGIC)
         checksum = crc32(payload, crc32(header, segment.salt))
         if not self._runs or self._runs[-1].segment is not segment:
-            self._runs.append(_Run(segment, self._offset))
+            self._runs.append(_FrameRun(segment, self._offset))
         self._runs[-1].parts += (_pack_checksum(checksum), header, payload, fmt.TRAILER)
         self._offset += size
         self._buffered_bytes += size
 
-    def _cut(self, last: int) -> None:
+    def _truncate_after(self, last: int) -> None:
         """The log ends at `last` from now on (base_index <= last < last_index)."""
         # Frame first, tables after: if it opens a segment, the head there tells of the log before the cut.
         oldest_needed = self._segment_with(last + 1).sequence
-        self._put(FrameKind.TRUNCATE, 0, last, self._term_at(last), b"")
-        self._buffered_cuts.append((self._end_position(), oldest_needed))
+        self._buffer_frame(FrameKind.TRUNCATE, 0, last, self._term_at(last), b"")
+        self._buffered_truncations.append((self._end_position(), oldest_needed))
         self._forget_from(last + 1)
 
     def _forget_from(self, index: int) -> None:
@@ -608,20 +612,20 @@ class FileJournal:
                     f"({self._settings.segment_bytes} bytes); free some space, and it goes on"
                 )
 
-    def _room(self) -> int:
+    def _available_bytes(self) -> int:
         """Payload bytes that fit into the space allocated now, not counting frames' own bytes."""
-        room = sum(spare.limit - fmt.HEAD_BYTES for spare in self._spares)
-        return room + max(self._segments[-1].limit - self._offset, 0)
+        spare_bytes = sum(spare.limit - fmt.HEAD_BYTES for spare in self._spares)
+        return spare_bytes + max(self._segments[-1].limit - self._offset, 0)
 
-    def _space_may_be_asked(self) -> bool:
-        asked = self._space_asked_at
-        if not self._space_short or asked is None:
+    def _may_try_allocation(self) -> bool:
+        tried_at = self._allocation_tried_at
+        if not self._space_short or tried_at is None:
             return True
-        return self._monotonic() - asked >= self._settings.retry_space_after_s
+        return self._monotonic() - tried_at >= self._settings.retry_space_after_s
 
     def _make_spare(self) -> bool:
         """Allocate a segment ahead of need; False if the disk is full. Any other error is final."""
-        self._space_asked_at = self._monotonic()
+        self._allocation_tried_at = self._monotonic()
         try:
             spare = self._allocate_spare()
         except OSError as error:
@@ -683,9 +687,9 @@ class FileJournal:
         offset = offsets[0]
         # Small entries need more for their frames than this: the rest comes with another read.
         frames = min((hi - lo + 1) * fmt.FRAME_OVERHEAD_BYTES, bytes_max)
-        wanted = min(segment.limit - offset, bytes_max + frames + _READ_AHEAD_BYTES)
+        length = min(segment.limit - offset, bytes_max + frames + _READ_AHEAD_BYTES)
         try:
-            block = self._read_block(segment, offset, wanted)
+            block = self._read_block(segment, offset, length)
         except OSError as error:
             raise self._fail(error) from error
         found: list[Entry] = []
@@ -694,15 +698,17 @@ class FileJournal:
             if entry is None and found:
                 break  # beyond what was read: the next read begins with it, and knows
             if entry is None or entry.index != index:
-                self._failure = self._damage(segment.path, offset, f"entry {index} does not read back")
+                self._failure = self._corruption_error(
+                    segment.path, offset, f"entry {index} does not read back"
+                )
                 raise self._failure
             found.append(entry)
         return found
 
-    def _read_block(self, segment: _Segment, offset: int, wanted: int) -> bytes:
+    def _read_block(self, segment: _Segment, offset: int, length: int) -> bytes:
         """`wanted` bytes, and more if the first frame has more."""
         descriptor = self._descriptor(segment)
-        block = self._files.read_at(descriptor, wanted, offset)
+        block = self._files.read_at(descriptor, length, offset)
         if len(block) < fmt.FRAME_OVERHEAD_BYTES:
             return block
         first = fmt.FRAME_HEADER.unpack_from(block)[1] + fmt.FRAME_OVERHEAD_BYTES
@@ -717,13 +723,15 @@ class FileJournal:
             self._close_old_segments(segment, in_use=self._synced_position >> _OFFSET_BITS)
         return segment.descriptor
 
-    def _close_old_segments(self, wanted: _Segment, *, in_use: int) -> None:
+    def _close_old_segments(self, keep_open: _Segment, *, in_use: int) -> None:
         """Keep the number of open files in bounds; segments from `in_use` on are written and stay open."""
-        opened = [held for held in self._segments if held.descriptor >= 0 and held is not wanted]
-        for held in opened[: max(0, len(opened) + 1 - self._settings.open_segments_max)]:
-            if held.sequence < in_use:
-                self._files.close(held.descriptor)
-                held.descriptor = -1
+        opened = [
+            segment for segment in self._segments if segment.descriptor >= 0 and segment is not keep_open
+        ]
+        for segment in opened[: max(0, len(opened) + 1 - self._settings.open_segments_max)]:
+            if segment.sequence < in_use:
+                self._files.close(segment.descriptor)
+                segment.descriptor = -1
 
     def _segment_of(self, sequence: int) -> _Segment:
         return self._segments[sequence - self._segments[0].sequence]
@@ -742,12 +750,12 @@ class FileJournal:
                 self._adopt_spare(name, int(match[1]))
         names.sort()
         if not names:
-            self._begin()
+            self._create_first_segment()
             return
         for (sequence, _), (following, name) in pairwise(names):
             if following != sequence + 1:
                 reason = f"the segment before it, number {following - 1}, is missing"
-                raise self._damage(self._path(name), 0, reason)
+                raise self._corruption_error(self._path(name), 0, reason)
         self._cache_first = _NOTHING_CACHED
         for sequence, name in names:
             self._recover_segment(self._path(name), sequence, is_last=sequence == names[-1][0])
@@ -768,13 +776,13 @@ class FileJournal:
         self._files.allocate(descriptor, self._settings.segment_bytes)
         self._spares.append(_Segment(0, path, self._settings.segment_bytes, self._files.salt(), descriptor))
 
-    def _begin(self) -> None:
+    def _create_first_segment(self) -> None:
         segment = self._spares.pop() if self._spares else self._allocate_spare()
         segment.sequence = segment.first = 1
         segment.head = fmt.encode_head(SegmentHead(1, 0, 0, 0, b"", 0, segment.salt))
         self._segments.append(segment)
         self._offset = fmt.HEAD_BYTES
-        self._give_name(segment)
+        self._activate_segment(segment)
         self._written_position = self._synced_position = self._end_position()
         self._make_spare()
 
@@ -792,12 +800,12 @@ class FileJournal:
         try:
             head = fmt.decode_head(data)
         except ValueError as error:
-            raise self._damage(path, 0, str(error)) from error
+            raise self._corruption_error(path, 0, str(error)) from error
         segment.salt = head.salt
         follows = len(self._segments) == 1 or self._continues(head, previous_end)
         if head.sequence != sequence or not path.endswith(_segment_name(head)) or not follows:
             reason = "it does not continue the segment before it, which may have lost its end"
-            raise self._damage(path, 0, reason)
+            raise self._corruption_error(path, 0, reason)
         if len(self._segments) == 1:
             self._base_index = self._last_index = head.base_index
             self._term_runs = [(head.base_index, head.base_term)]
@@ -808,11 +816,11 @@ class FileJournal:
         if not is_last:
             # Zeros in place of frames are found by the next segment, whose head tells where this one ended.
             if fmt.end_of_content(data, end) > end:
-                raise self._damage(path, end, "a frame is damaged, and later segments exist")
+                raise self._corruption_error(path, end, "a frame is damaged, and later segments exist")
             self._close_old_segments(segment, in_use=sequence)
             return
-        if (damage := fmt.judge_tail(data, end, segment.salt)) is not None:
-            raise self._damage(path, end, damage)
+        if (damage := fmt.diagnose_tail(data, end, segment.salt)) is not None:
+            raise self._corruption_error(path, end, damage)
         self._cut_torn_tail(segment, data, end)
 
     def _continues(self, head: SegmentHead, previous_end: int) -> bool:
@@ -862,7 +870,9 @@ class FileJournal:
                 break
             if kind == 4:
                 if index != expected:
-                    raise self._damage(segment.path, offset, f"entry {index} stands where {expected} belongs")
+                    raise self._corruption_error(
+                        segment.path, offset, f"entry {index} stands where {expected} belongs"
+                    )
                 offsets.append(offset)
                 if term != term_runs[-1][1]:
                     term_runs.append((index, term))
@@ -872,7 +882,9 @@ class FileJournal:
             else:
                 self._last_index = expected - 1
                 payload = bytes(view[offset + header_bytes : last])
-                self._replay_other(Frame(kind, tag, index, term, 0, payload, last + 1), segment, offset)
+                self._replay_control_frame(
+                    Frame(kind, tag, index, term, 0, payload, last + 1), segment, offset
+                )
                 self._cache_first = _NOTHING_CACHED
                 term_runs = self._term_runs
                 expected = self._last_index + 1
@@ -880,7 +892,7 @@ class FileJournal:
         self._last_index = expected - 1
         return offset
 
-    def _replay_other(self, frame: Frame, segment: _Segment, offset: int) -> None:
+    def _replay_control_frame(self, frame: Frame, segment: _Segment, offset: int) -> None:
         index = frame.index
         match frame.kind:
             case FrameKind.STATE if frame.term >= self._term:
@@ -894,7 +906,7 @@ class FileJournal:
                 self._forget_all(index, frame.term)
             case _:
                 reason = f"a frame of kind {frame.kind} for entry {index} makes no sense here"
-                raise self._damage(segment.path, offset, reason)
+                raise self._corruption_error(segment.path, offset, reason)
 
     # Errors
 
@@ -912,8 +924,10 @@ class FileJournal:
         )
         return self._failure
 
-    def _damage(self, path: str, offset: int, reason: str) -> JournalDamaged:
-        return JournalDamaged(f"the journal file {path} is damaged at byte {offset}: {reason}. {_ADVICE}")
+    def _corruption_error(self, path: str, offset: int, reason: str) -> JournalDamaged:
+        return JournalDamaged(
+            f"the journal file {path} is damaged at byte {offset}: {reason}. {_RECOVERY_ADVICE}"
+        )
 
     def _path(self, name: str) -> str:
         return f"{self._directory}/{name}"

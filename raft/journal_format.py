@@ -147,7 +147,7 @@ def entry_at(data: bytes, offset: int, salt: int) -> Entry | None:
     return Entry(index, term, tag, payload)
 
 
-def judge_tail(data: bytes, offset: int, salt: int) -> str | None:
+def diagnose_tail(data: bytes, offset: int, salt: int) -> str | None:
     """What it means that no sound frame starts at `offset`, behind the last good one.
 
     None: nothing was acknowledged from `offset` on. There is nothing there, or the remains of a write that a
@@ -161,19 +161,19 @@ def judge_tail(data: bytes, offset: int, salt: int) -> str | None:
     if end == offset:
         return None
     try:
-        next_good, known_synced = _frames_behind(data, offset, end, salt)
+        next_good, known_synced = _find_later_frames(data, offset, end, salt)
     except _SearchTooLongError:
         return "what follows could not be searched for further frames in reasonable time"
     if known_synced > offset:
         return f"later frames say that the journal was on disk up to byte {known_synced}"
-    if _lost_sector(data, offset, end if next_good is None else next_good):
+    if _has_zeroed_sector(data, offset, end if next_good is None else next_good):
         return None
     if next_good is not None:
         return f"sound frames follow at byte {next_good}"
-    return _judge_last_frame(data, offset, end, salt)
+    return _diagnose_last_frame(data, offset, end, salt)
 
 
-def _judge_last_frame(data: bytes, offset: int, end: int, salt: int) -> str | None:
+def _diagnose_last_frame(data: bytes, offset: int, end: int, salt: int) -> str | None:
     """The bad frame at `offset` is the last thing there; `end` is behind its last byte that is not 0."""
     if end < offset + FRAME_HEADER.size:
         return None  # the write stopped within the header
@@ -181,7 +181,7 @@ def _judge_last_frame(data: bytes, offset: int, end: int, salt: int) -> str | No
         return None  # no frame was begun here; some other byte of the unused space is not 0
     _, length, *_ = FRAME_HEADER.unpack_from(data, offset)
     frame_end = offset + FRAME_OVERHEAD_BYTES + length
-    if data[end - 1] == TRAILER_BYTE and _sound_with_length(data, offset, end, salt):
+    if data[end - 1] == TRAILER_BYTE and _is_valid_with_end(data, offset, end, salt):
         return "the length of the frame is wrong"
     if frame_end > len(data) > end:
         return f"a frame claims {length} bytes of payload, more than the segment has left"
@@ -190,7 +190,7 @@ def _judge_last_frame(data: bytes, offset: int, end: int, salt: int) -> str | No
     return None  # zeros from some byte on: the write was cut short
 
 
-def _sound_with_length(data: bytes, offset: int, end: int, salt: int) -> bool:
+def _is_valid_with_end(data: bytes, offset: int, end: int, salt: int) -> bool:
     """Would the frame be sound if it ended at `end`?"""
     length = end - offset - FRAME_OVERHEAD_BYTES
     if length < 0:
@@ -205,15 +205,15 @@ class _SearchTooLongError(Exception):
     """Only a payload built for it makes the search this long."""
 
 
-def _frames_behind(data: bytes, offset: int, end: int, salt: int) -> tuple[int | None, int]:
+def _find_later_frames(data: bytes, offset: int, end: int, salt: int) -> tuple[int | None, int]:
     """Where the first sound frame behind `offset` starts, and the highest `synced` of all such frames."""
     first: int | None = None
     known_synced = 0
     budget = _SEARCH_BYTES_MAX
-    behind_magic = FRAME_HEADER.size - len(_FRAME_MAGIC_BYTES)
+    magic_offset = FRAME_HEADER.size - len(_FRAME_MAGIC_BYTES)
     position = offset + 1
-    while (found := data.find(_FRAME_MAGIC_BYTES, position + behind_magic, end)) >= 0:
-        start = found - behind_magic
+    while (found := data.find(_FRAME_MAGIC_BYTES, position + magic_offset, end)) >= 0:
+        start = found - magic_offset
         (length,) = CRC.unpack_from(data, start + CRC.size)
         budget -= length if start + length < end else 0
         if budget < 0:
@@ -228,7 +228,7 @@ def _frames_behind(data: bytes, offset: int, end: int, salt: int) -> tuple[int |
     return first, known_synced
 
 
-def _lost_sector(data: bytes, start: int, end: int) -> bool:
+def _has_zeroed_sector(data: bytes, start: int, end: int) -> bool:
     """Is any disk sector, as far as it lies in [start, end), nothing but zeros?"""
     position = start
     while position < end:

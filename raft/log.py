@@ -87,7 +87,7 @@ class Log:
         """Whether a log ending so is at least as up to date as this one (Raft paper, section 5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
-    def highest_not_above(self, index: int, term: int) -> tuple[int, int]:
+    def find_possible_match(self, index: int, term: int) -> tuple[int, int]:
         """The highest (index, its term) here with that index <= `index` and that term <= `term`: where logs
         may agree.
 
@@ -164,13 +164,13 @@ class Log:
         them."""
         if self._tail_bytes <= self._tail_bytes_max and len(self._tail) <= 65536:
             return
-        self._forget(index, self._tail_bytes_max * 3 // 4, 49152)
+        self._evict(index, self._tail_bytes_max * 3 // 4, 49152)
 
-    def forget(self, index: int) -> None:
+    def evict(self, index: int) -> None:
         """The same for all of them: nobody is behind."""
-        self._forget(index, 0, 0)
+        self._evict(index, 0, 0)
 
-    def _forget(self, index: int, bytes_target: int, count_target: int) -> None:
+    def _evict(self, index: int, bytes_target: int, count_target: int) -> None:
         drop = 0
         limit = min(index - self._tail_first + 1, len(self._tail))
         while drop < limit and (self._tail_bytes > bytes_target or len(self._tail) - drop > count_target):

@@ -43,7 +43,7 @@ class StateMachine(Protocol):
         ...
 
 
-class Meter(Protocol):
+class RaftMeter(Protocol):
     """Who wants to know how long things take, in seconds. Called on the event loop; must not raise."""
 
     def synced(self, seconds: float, /) -> None:
@@ -77,7 +77,7 @@ Event = RoleChanged | ConfigChanged | LeaderReady | NodeStopped
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Status:
+class RaftStatus:
     """A moment of one member. Latencies are seconds: the mean of recent ones, new ones counting a tenth."""
 
     node_id: str
@@ -116,7 +116,7 @@ class Status:
     """Of kinds that this version does not know."""
 
 
-class Counters:
+class RaftCounters:
     """What `Status` reports besides the core's state."""
 
     __slots__ = (

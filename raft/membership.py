@@ -14,13 +14,13 @@ def with_learner(config: Config, node_id: str, address: str) -> Config:
     return Config(config.voters, {**config.learners, node_id: address})
 
 
-def promoted(config: Config, node_id: str) -> Config:
+def with_voter(config: Config, node_id: str) -> Config:
     """The learner is a voter, at its address."""
     address = config.learners.get(node_id, config.voters.get(node_id, ""))
     return Config({**config.voters, node_id: address}, _without(config.learners, node_id))
 
 
-def without(config: Config, node_id: str) -> Config:
+def without_member(config: Config, node_id: str) -> Config:
     """The member is gone, whatever it was."""
     return Config(_without(config.voters, node_id), _without(config.learners, node_id))
 

@@ -174,7 +174,7 @@ _message_decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Mes
 _commands_decoder: msgspec.msgpack.Decoder[list[bytes]] = msgspec.msgpack.Decoder(list[bytes])
 
 
-def into_frames(batch: list[Message], bytes_max: int) -> Iterator[list[Message]]:
+def split_into_frames(batch: list[Message], bytes_max: int) -> Iterator[list[Message]]:
     """Split a batch so that each part's payload stays within a frame."""
     part: list[Message] = []
     total = 0
@@ -197,11 +197,11 @@ def encode_frame(messages: Sequence[Message]) -> bytes:
     return _encoder.encode(messages)
 
 
-BYTES_COME = encode_frame([])
+PARTIAL_FRAME_NOTICE = encode_frame([])
 """What a transport may deliver for each piece of a long frame: its sender lives."""
 
 
-def decode_known(frame: bytes) -> tuple[list[Message], int]:
+def decode_known_messages(frame: bytes) -> tuple[list[Message], int]:
     """The messages of a frame, and how many of unknown kinds were skipped. Raises ValueError for
     what is not a frame of this protocol."""
     try:

@@ -18,7 +18,7 @@ from raft.journal import FileJournal
 from raft.log import decode_config, encode_config
 from raft.machine import StateMachine
 from raft.messages import decode_commands, encode_commands
-from raft.recovery import INCOMPLETE, identity, reconcile, restore
+from raft.recovery import INCOMPLETE_MARKER, load_or_create_node_id, reconcile_journal, restore_state_machine
 from raft.snapshots import FileSnapshotStore
 from raft.storage_api import KIND_COMMANDS, KIND_CONFIG, Config, Entry
 
@@ -58,11 +58,11 @@ class OfflineLog:
             )
         self._lock = DirectoryLock(directory)
         try:
-            self._node_id = identity(directory, None)
+            self._node_id = load_or_create_node_id(directory, None)
             self._journal = FileJournal.open(directory / "journal")
             try:
                 self._snapshots = FileSnapshotStore.open(directory / "snapshots")
-                reconcile(self._journal, self._snapshots)
+                reconcile_journal(self._journal, self._snapshots)
             except BaseException:
                 self._journal.close()
                 raise
@@ -104,20 +104,22 @@ class OfflineLog:
     def replay(self, machine: StateMachine) -> None:
         """Bring `machine` to the end of the log: the snapshot if it is behind that, then every entry, those too of
         which nobody knows whether they have a majority. As a start would, were this member alone."""
-        index = restore(self._journal, self._snapshots, machine)
+        index = restore_state_machine(self._journal, self._snapshots, machine)
         while index < self._journal.last_index:
             for entry in self._journal.entries(index + 1, self._journal.last_index, _READ_BYTES):
                 commands = decode_commands(entry.payload) if entry.kind == KIND_COMMANDS else []
                 machine.apply(entry.index, entry.term, commands)
                 index = entry.index
 
-    def check_can_be_single(self) -> None:
+    def check_can_force_single_member(self) -> None:
         """Raises LogUnsuitable as `become_single` does."""
         config = self.status().config
         if self._node_id not in config.voters:
-            learns = self._node_id in config.learners
+            is_learner = self._node_id in config.learners
             role = (
-                "it is a learner, which may lack what was acknowledged" if learns else "it waits to be added"
+                "it is a learner, which may lack what was acknowledged"
+                if is_learner
+                else "it waits to be added"
             )
             raise LogUnsuitable(f"the node {self._node_id} has no vote: {role}; use the directory of a voter")
         if len(config.voters) == 1 and not config.learners:
@@ -125,19 +127,19 @@ class OfflineLog:
                 f"the node {self._node_id} is the only member of its cluster: nothing is to be recovered, start it"
             )
 
-    def become_single(self, commands: Sequence[bytes] = ()) -> LogStatus:
+    def force_single_member(self, commands: Sequence[bytes] = ()) -> LogStatus:
         """This member alone is the group from now on, in a new term; durable when it returns.
 
         Every entry of its log counts as committed then, those too that had no majority. `commands` become the last
         entry before the change. A kill in the middle leaves the old members, and repeating it is right. Raises
         LogUnsuitable for a member that is no voter, and for the only member of its group.
         """
-        self.check_can_be_single()
+        self.check_can_force_single_member()
         status = self.status()
         term = status.term + 1
-        alone = Config({self._node_id: status.config.voters[self._node_id]}, {})
+        single_config = Config({self._node_id: status.config.voters[self._node_id]}, {})
         added: list[tuple[int, bytes]] = [(KIND_COMMANDS, encode_commands([command])) for command in commands]
-        added.append((KIND_CONFIG, encode_config(alone)))
+        added.append((KIND_CONFIG, encode_config(single_config)))
         journal = self._journal
         journal.set_term_vote(term, self._node_id)
         journal.append(
@@ -154,12 +156,12 @@ def mark_incomplete(data_dir: str | Path, reason: str) -> None:
     """From now on `Raft.open` refuses this directory with `reason`, until `mark_complete`. Durable."""
     directory = Path(data_dir) / "raft"
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    temporary = directory / (INCOMPLETE + ".tmp")
+    temporary = directory / (INCOMPLETE_MARKER + ".tmp")
     with open(temporary, "w", encoding="utf-8") as file:
         file.write(reason + "\n")
         file.flush()
         os.fsync(file.fileno())
-    os.rename(temporary, directory / INCOMPLETE)  # a mark without its reason is no help
+    os.rename(temporary, directory / INCOMPLETE_MARKER)  # a mark without its reason is no help
     _sync_directory(directory)
     _sync_directory(directory.parent)
 
@@ -167,11 +169,11 @@ def mark_incomplete(data_dir: str | Path, reason: str) -> None:
 def mark_complete(data_dir: str | Path) -> None:
     """The directory may be opened. Durable; what was written before must be so already."""
     directory = Path(data_dir) / "raft"
-    (directory / INCOMPLETE).unlink()
+    (directory / INCOMPLETE_MARKER).unlink()
     _sync_directory(directory)
 
 
-def begin_from_state(
+def bootstrap_from_snapshot(
     data_dir: str | Path,
     *,
     index: int,
@@ -190,7 +192,7 @@ def begin_from_state(
         raise LogUnsuitable(f"{directory} has a log already")
     lock = DirectoryLock(directory)
     try:
-        node_id = identity(directory, None, may_be_incomplete=True)
+        node_id = load_or_create_node_id(directory, None, may_be_incomplete=True)
         FileSnapshotStore.open(directory / "snapshots").write(index, term, Config({node_id: ""}, {}), chunks)
         journal = FileJournal.open(directory / "journal")
         try:

@@ -12,29 +12,29 @@ from enum import Enum
 from raft.storage_api import SnapshotMeta
 
 
-class Pace(Enum):
+class ReplicationMode(Enum):
     PROBE = "probe"
     REPLICATE = "replicate"
     SNAPSHOT = "snapshot"
 
 
-class Progress:
+class FollowerProgress:
     """Invariants: `match < next`; in flight is `match+1..next-1` at most, and only in REPLICATE."""
 
     __slots__ = (
         "acked_round",
         "commit_sent",
-        "contact",
         "inflight",
         "inflight_bytes",
+        "last_contact_at",
         "match",
         "match_at_heartbeat",
+        "mode",
         "next",
-        "pace",
         "probe_due",
         "rest_s",
         "snapshot",
-        "snapshot_held",
+        "snapshot_acked_bytes",
         "snapshot_next",
         "snapshot_retry_at",
         "snapshot_synced",
@@ -44,13 +44,13 @@ class Progress:
         self.match = 0
         """Highest entry known to be equal to ours and on its disk."""
         self.next = next_index
-        self.pace = Pace.PROBE
+        self.mode = ReplicationMode.PROBE
         self.probe_due = True
         """An (otherwise empty) Append should go out now."""
         self.inflight: deque[tuple[int, int]] = deque()
         """(last index, payload bytes) of each unacknowledged Append."""
         self.inflight_bytes = 0
-        self.contact = now
+        self.last_contact_at = now
         """When it last said something in our term."""
         self.acked_round = 0
         self.commit_sent = 0
@@ -58,7 +58,7 @@ class Progress:
         self.rest_s = 0.0
         """As its answer to the last heartbeat says; 0 without one."""
         self.snapshot: SnapshotMeta | None = None
-        self.snapshot_held = 0
+        self.snapshot_acked_bytes = 0
         """Bytes it says it has."""
         self.snapshot_next = 0
         """Where the next chunk to be read begins."""
@@ -79,7 +79,7 @@ class Progress:
 
     def probe_from(self, next_index: int) -> None:
         """Go back to one message at a time, starting at `next_index` (never below match + 1)."""
-        self.pace = Pace.PROBE
+        self.mode = ReplicationMode.PROBE
         self.next = max(self.match + 1, next_index)
         self.probe_due = True
         self.snapshot = None
@@ -88,16 +88,16 @@ class Progress:
 
     def replicate(self) -> None:
         """The logs have met at `match`."""
-        self.pace = Pace.REPLICATE
+        self.mode = ReplicationMode.REPLICATE
         self.next = self.match + 1
         self.snapshot = None
 
     def start_snapshot(self, meta: SnapshotMeta, retry_at: float) -> None:
         self.probe_from(self.match + 1)
-        self.pace = Pace.SNAPSHOT
+        self.mode = ReplicationMode.SNAPSHOT
         self.probe_due = False
         self.snapshot = meta
-        self.snapshot_held = self.snapshot_next = 0
+        self.snapshot_acked_bytes = self.snapshot_next = 0
         self.snapshot_synced = False
         self.snapshot_retry_at = retry_at
 

@@ -9,7 +9,7 @@ from time import perf_counter
 from typing import Any
 
 from raft.errors import RaftError
-from raft.machine import Counters, Meter
+from raft.machine import RaftCounters, RaftMeter
 from raft.messages import encode_commands
 from raft.settings import Settings
 
@@ -17,10 +17,10 @@ COMMAND_OVERHEAD_BYTES = 5
 """Of msgpack, around one command."""
 
 
-class Proposals:
+class ProposalQueue:
     """Every command that was taken gets one answer: what `apply` returned for it, or an error."""
 
-    def __init__(self, settings: Settings, counters: Counters, meter: Meter | None) -> None:
+    def __init__(self, settings: Settings, counters: RaftCounters, meter: RaftMeter | None) -> None:
         self._settings = settings
         self._counters = counters
         self._meter = meter
@@ -73,7 +73,7 @@ class Proposals:
         self.waiting.append((index, perf_counter(), [future]))
         return future
 
-    def answer(self, results: Sequence[object]) -> None:
+    def resolve_next(self, results: Sequence[object]) -> None:
         """The first entry that is waited for was applied."""
         _, since, futures = self.waiting.popleft()
         took = perf_counter() - since
@@ -84,17 +84,17 @@ class Proposals:
             if not future.done():
                 future.set_result(result)
 
-    def refuse_queue(self, error: RaftError) -> None:
+    def reject_queued(self, error: RaftError) -> None:
         """What is in no entry never will be."""
         fail_futures([future for _, future in self.queue], error)
         self.queue.clear()
         self.queued_bytes = 0
 
-    def give_up(self, unknown: Callable[[int], RaftError]) -> None:
+    def fail_in_flight(self, make_error: Callable[[int], RaftError]) -> None:
         """Nobody here will know what becomes of the entries: `unknown(index)` says so."""
         waiting, self.waiting = self.waiting, deque()
         for index, _, futures in waiting:
-            fail_futures(futures, unknown(index))
+            fail_futures(futures, make_error(index))
 
 
 def fail_futures(futures: Iterable[asyncio.Future[Any]], error: BaseException) -> None:

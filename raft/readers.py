@@ -6,59 +6,59 @@ import asyncio
 from collections.abc import Iterable
 from heapq import heappop, heappush
 
-Reader = asyncio.Future[int | None]
+ReadFuture = asyncio.Future[int | None]
 """Gets the applied index at which it may read; None: no leader confirmed it, ask again."""
 
 
-class Readers:
+class PendingReads:
     """All who come in one turn of the loop share one question to the core."""
 
     def __init__(self) -> None:
-        self.new: list[Reader] = []
+        self.new: list[ReadFuture] = []
         """For the next question."""
-        self._asked: dict[int, list[Reader]] = {}
+        self._requested: dict[int, list[ReadFuture]] = {}
         self._context = 0
-        self._confirmed: list[tuple[int, int, list[Reader]]] = []
+        self._confirmed: list[tuple[int, int, list[ReadFuture]]] = []
         """Heap of (index to be applied first, context, readers)."""
 
-    def ask(self) -> int:
+    def start_batch(self) -> int:
         """The context of a question for all new ones."""
         readers, self.new = self.new, []
         self._context += 1
-        self._asked[self._context] = readers
+        self._requested[self._context] = readers
         return self._context
 
     def confirmed(self, contexts: Iterable[int], index: int) -> None:
         """They may read as soon as `index` is applied."""
         for context in contexts:
-            readers = self._asked.pop(context, None)
+            readers = self._requested.pop(context, None)
             if readers is not None:
                 heappush(self._confirmed, (index, context, readers))
 
     def refused(self, contexts: Iterable[int]) -> None:
         """There is no leader to confirm it."""
         for context in contexts:
-            _answer(self._asked.pop(context, ()), None)
+            _resolve(self._requested.pop(context, ()), None)
 
     def applied(self, index: int) -> None:
         """Let those read who waited for no more than this."""
         while self._confirmed and self._confirmed[0][0] <= index:
-            _answer(heappop(self._confirmed)[2], index)
+            _resolve(heappop(self._confirmed)[2], index)
 
-    def take_all(self) -> list[Reader]:
+    def take_all(self) -> list[ReadFuture]:
         """Nobody waits here any more; the caller answers them."""
         readers = self.new
         for _, _, confirmed in self._confirmed:
             readers.extend(confirmed)
-        for asked in self._asked.values():
-            readers.extend(asked)
+        for requested in self._requested.values():
+            readers.extend(requested)
         self.new = []
         self._confirmed.clear()
-        self._asked.clear()
+        self._requested.clear()
         return readers
 
 
-def _answer(readers: Iterable[Reader], index: int | None) -> None:
+def _resolve(readers: Iterable[ReadFuture], index: int | None) -> None:
     for reader in readers:
         if not reader.done():
             reader.set_result(index)

@@ -5,15 +5,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
-from raft.effects import (
-    ReadReady,
-    ReadRefused,
-    Role,
-)
-from raft.messages import (
-    ReadReply,
-    ReadRequest,
-)
+from raft.effects import ReadReady, ReadRefused, Role
+from raft.messages import ReadReply, ReadRequest
 from raft.quorum import has_quorum
 
 if TYPE_CHECKING:

@@ -19,15 +19,15 @@ from raft.settings import Settings
 from raft.storage_api import KIND_CONFIG, Config, Entry, Journal, SnapshotStore
 
 _NODE_ID_BYTES_MAX = 128
-INCOMPLETE = "incomplete"
+INCOMPLETE_MARKER = "incomplete"
 """While a file of this name is in the raft directory, what is there is half made; its text says by what."""
 
 
-def identity(directory: Path, node_id: str | None, *, may_be_incomplete: bool = False) -> str:
+def load_or_create_node_id(directory: Path, node_id: str | None, *, may_be_incomplete: bool = False) -> str:
     """The name this data directory was given at first; makes it one. Durable before it is used.
 
     Raises SettingsInvalid for a directory that somebody began to make and did not finish."""
-    unfinished = directory / INCOMPLETE
+    unfinished = directory / INCOMPLETE_MARKER
     if not may_be_incomplete and unfinished.exists():
         reason = unfinished.read_bytes()[:1000].decode("utf-8", "replace").strip()
         raise SettingsInvalid(f"the data directory {directory.parent} is not complete: {reason}")
@@ -68,7 +68,7 @@ def _write_durably(path: Path, text: str) -> None:
         os.close(descriptor)
 
 
-def found(
+def bootstrap_log(
     journal: Journal, snapshots: SnapshotStore, node_id: str, initial_voters: Mapping[str, str] | None
 ) -> None:
     """(thread) A founding voter begins its log with the membership: the same entry 1 of term 1 on each of
@@ -84,7 +84,7 @@ def found(
     journal.sync()
 
 
-def reconcile(journal: Journal, snapshots: SnapshotStore) -> None:
+def reconcile_journal(journal: Journal, snapshots: SnapshotStore) -> None:
     """(thread) After a crash between a snapshot's install and the journal's reset, finish the reset.
 
     The snapshot's entries are committed, so a log that does not contain its last one is obsolete as a
@@ -112,7 +112,7 @@ def reconcile(journal: Journal, snapshots: SnapshotStore) -> None:
     journal.sync()
 
 
-def restore(journal: Journal, snapshots: SnapshotStore, machine: StateMachine) -> int:
+def restore_state_machine(journal: Journal, snapshots: SnapshotStore, machine: StateMachine) -> int:
     """(thread) Bring the state machine at least to the newest snapshot. Returns its applied index."""
     latest = snapshots.latest()
     applied = machine.applied_index

@@ -37,7 +37,7 @@ from raft.storage_api import Config, SnapshotMeta
 
 log = logging.getLogger(__name__)
 
-KEPT_MAX = 3  # the newest, and two to fall back on should it be damaged
+RETAINED_MAX = 3  # the newest, and two to fall back on should it be damaged
 CHUNK_BYTES_MAX = 64 << 20  # one chunk is held in memory, here and by the receiver's state machine
 _SYNC_EVERY_BYTES = 8 << 20
 _DIGEST_BYTES = 16
@@ -51,7 +51,7 @@ _CRC = struct.Struct("<I")
 _CHUNK_HEAD_BYTES = _CHUNK.size + _CRC.size
 _FOOTER = struct.Struct(f"<IQQ{_DIGEST_BYTES}s")
 _FOOTER_BYTES = _FOOTER.size + _CRC.size
-_FOOTER_MARK = 0xFFFFFFFF
+_FOOTER_SENTINEL = 0xFFFFFFFF
 
 _NAME = re.compile(r"(\d{20})-(\d{20})\.snap")
 
@@ -62,38 +62,40 @@ class FileSnapshotStore:
     Owns every file in its directory. Methods that the driver calls from a thread are called one at a time.
     """
 
-    def __init__(self, directory: str | Path, files: Files | None = None, kept_max: int = KEPT_MAX) -> None:
+    def __init__(
+        self, directory: str | Path, files: Files | None = None, retained_max: int = RETAINED_MAX
+    ) -> None:
         """Prepare an object without touching the disk; `open` calls this and then looks around."""
-        if kept_max < 1:
+        if retained_max < 1:
             raise ValueError("at least one snapshot must be kept")
         self._directory = str(directory)
         self._files: Files = LocalFiles() if files is None else files
-        self._kept_max = kept_max
-        self._kept: tuple[SnapshotMeta, ...] = ()  # oldest first; replaced as a whole
+        self._retained_max = retained_max
+        self._retained: tuple[SnapshotMeta, ...] = ()  # oldest first; replaced as a whole
 
     @classmethod
     def open(
-        cls, directory: str | Path, *, files: Files | None = None, kept_max: int = KEPT_MAX
+        cls, directory: str | Path, *, files: Files | None = None, retained_max: int = RETAINED_MAX
     ) -> FileSnapshotStore:
         """Check every snapshot in `directory`, which is made if missing. Blocks: reads all of their bytes.
 
         One that is damaged or cannot be read is set aside with a warning in the log, and the one before it counts.
         Raises StorageFailed if the directory itself cannot be used.
         """
-        store = cls(directory, files, kept_max)
+        store = cls(directory, files, retained_max)
         try:
-            store._look_around()
+            store._scan_directory()
         except OSError as error:
             raise StorageFailed(f"the snapshots in {store._directory} cannot be opened: {error}") from error
         return store
 
     def latest(self) -> SnapshotMeta | None:
         """The newest whose checksums were right at open or when written."""
-        return self._kept[-1] if self._kept else None
+        return self._retained[-1] if self._retained else None
 
-    def kept(self) -> list[SnapshotMeta]:
+    def retained(self) -> list[SnapshotMeta]:
         """All kept ones, oldest first."""
-        return list(self._kept)
+        return list(self._retained)
 
     # Writing
 
@@ -137,10 +139,10 @@ class FileSnapshotStore:
     def drop_before(self, index: int, receiving: SnapshotMeta | None) -> None:
         """*(thread)* Remove, durably, the snapshots older than the kept one of `index`, damaged ones, and partial
         files but that of `receiving`. Raises StorageFailed."""
-        kept = tuple(meta for meta in self._kept if meta.index >= index)
-        assert kept, "the log begins behind a snapshot"
-        self._kept = kept
-        needed = {_name(meta) for meta in kept} | ({_partial_name(receiving)} if receiving else set())
+        retained = tuple(meta for meta in self._retained if meta.index >= index)
+        assert retained, "the log begins behind a snapshot"
+        self._retained = retained
+        needed = {_name(meta) for meta in retained} | ({_partial_name(receiving)} if receiving else set())
         try:
             for name in sorted(self._files.list_directory(self._directory)):
                 if name not in needed and name.endswith((".snap", ".part", ".tmp", ".damaged")):
@@ -153,10 +155,10 @@ class FileSnapshotStore:
         """Give a whole, synced file its name, and drop what is over K."""
         self._files.rename(path, self._path(_name(meta)))
         self._files.sync_directory(self._directory)
-        others = [held for held in self._kept if _name(held) != _name(meta)]
-        kept = sorted([*others, meta], key=_age)
-        self._kept = tuple(kept[-self._kept_max :])
-        for old in kept[: -self._kept_max]:
+        others = [stored for stored in self._retained if _name(stored) != _name(meta)]
+        retained = sorted([*others, meta], key=_sort_key)
+        self._retained = tuple(retained[-self._retained_max :])
+        for old in retained[: -self._retained_max]:
             self._files.unlink(self._path(_name(old)))
         self._files.sync_directory(self._directory)
 
@@ -179,7 +181,7 @@ class FileSnapshotStore:
         Raises SnapshotDamaged for a checksum that does not match and for a snapshot that is no longer kept: what
         was given out before must then be thrown away.
         """
-        descriptor = self._open_kept(meta)
+        descriptor = self._open_retained(meta)
         try:
             reader = _Reader(self._files, descriptor, self._path(_name(meta)))
             try:
@@ -197,7 +199,7 @@ class FileSnapshotStore:
 
         Raises SnapshotDamaged when it is no longer kept or cannot be read. Checksums are the receiver's affair.
         """
-        descriptor = self._open_kept(meta)
+        descriptor = self._open_retained(meta)
         try:
             return self._files.read_at(descriptor, max(0, min(bytes_max, meta.size - offset)), offset)
         except OSError as error:
@@ -207,8 +209,8 @@ class FileSnapshotStore:
         finally:
             self._files.close(descriptor)
 
-    def _open_kept(self, meta: SnapshotMeta) -> int:
-        if meta not in self._kept:
+    def _open_retained(self, meta: SnapshotMeta) -> int:
+        if meta not in self._retained:
             raise SnapshotDamaged(f"the snapshot at index {meta.index} is no longer kept")
         try:
             return self._files.open(self._path(_name(meta)))
@@ -219,7 +221,7 @@ class FileSnapshotStore:
 
     # Opening
 
-    def _look_around(self) -> None:
+    def _scan_directory(self) -> None:
         self._files.make_directory(self._directory)
         # A process that was killed between a rename and this call left names that are seen but not durable.
         self._files.sync_directory(self._directory)
@@ -232,10 +234,10 @@ class FileSnapshotStore:
             try:
                 found.append(self._check(name))
             except (SnapshotDamaged, OSError) as error:
-                self._set_aside(name, str(error))
-        found.sort(key=_age)
-        self._kept = tuple(found[-self._kept_max :])
-        for old in found[: -self._kept_max]:
+                self._quarantine(name, str(error))
+        found.sort(key=_sort_key)
+        self._retained = tuple(found[-self._retained_max :])
+        for old in found[: -self._retained_max]:
             self._files.unlink(self._path(_name(old)))
 
     def _check(self, name: str) -> SnapshotMeta:
@@ -248,7 +250,7 @@ class FileSnapshotStore:
             raise SnapshotDamaged(f"the snapshot {self._path(name)} says that it is {_name(meta)}")
         return meta
 
-    def _set_aside(self, name: str, reason: str) -> None:
+    def _quarantine(self, name: str, reason: str) -> None:
         log.warning(
             "a snapshot is damaged; the one before it is used",
             extra={"event": "raft.snapshot_damaged", "path": self._path(name), "reason": reason},
@@ -276,7 +278,7 @@ class FileSnapshotReceiver:
         exists = self._files.exists(path)
         self._descriptor = self._files.open(path, create=not exists)
         try:
-            self._offset = self._sound_bytes() if exists else 0
+            self._offset = self._truncate_to_valid_prefix() if exists else 0
         except BaseException:
             self.abort()
             raise
@@ -353,24 +355,24 @@ class FileSnapshotReceiver:
         self._store._discard(self._path)
         return SnapshotDamaged(f"the snapshot at index {self._meta.index} was received damaged: {reason}")
 
-    def _sound_bytes(self) -> int:
+    def _truncate_to_valid_prefix(self) -> int:
         """How much of the partial file can be built on: it is cut there."""
         size = self._files.size(self._descriptor)
         reader = _Reader(self._files, self._descriptor, self._path)
-        sound = 0
+        valid_bytes = 0
         try:
             reader.head()
-            sound = reader.offset
+            valid_bytes = reader.offset
             for _ in reader.chunks():
-                sound = reader.offset
-            sound = reader.offset
+                valid_bytes = reader.offset
+            valid_bytes = reader.offset
         except SnapshotDamaged:
             # The usual case: it ends somewhere within a chunk.
             pass
-        sound = min(sound, self._meta.size)
-        if sound < size:
-            self._files.truncate(self._descriptor, sound)
-        return sound
+        valid_bytes = min(valid_bytes, self._meta.size)
+        if valid_bytes < size:
+            self._files.truncate(self._descriptor, valid_bytes)
+        return valid_bytes
 
 
 class _Writer:
@@ -398,7 +400,7 @@ class _Writer:
             self._put([head + _CRC.pack(crc32(chunk, crc32(head))), chunk])
             count += 1
             total += len(chunk)
-        footer = _FOOTER.pack(_FOOTER_MARK, count, total, self._digest.digest())
+        footer = _FOOTER.pack(_FOOTER_SENTINEL, count, total, self._digest.digest())
         self._put([footer + _CRC.pack(crc32(footer))])
         self._files.sync_data(self._descriptor)
         return SnapshotMeta(index, term, config, self._offset, self._digest.digest())
@@ -447,7 +449,7 @@ class _Reader:
             config = msgspec.msgpack.decode(encoded, type=Config)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise self.damaged(f"its list of members cannot be read ({error})") from error
-        self._take(fixed + rest)
+        self._consume(fixed + rest)
         return index, term, config
 
     def chunks(self) -> Iterator[bytes]:
@@ -456,7 +458,7 @@ class _Reader:
         while True:
             head = self._read(_CHUNK_HEAD_BYTES, self.offset)
             length, number = _CHUNK.unpack_from(head)
-            if length == _FOOTER_MARK:
+            if length == _FOOTER_SENTINEL:
                 self._footer(count, total)
                 return
             if number != count or length > CHUNK_BYTES_MAX:
@@ -464,20 +466,20 @@ class _Reader:
             chunk = self._read(length, self.offset + _CHUNK_HEAD_BYTES)
             if crc32(chunk, crc32(head[: _CHUNK.size])) != _CRC.unpack_from(head, _CHUNK.size)[0]:
                 raise self.damaged(f"the checksum of chunk {count} is wrong")
-            self._take(head)
-            self._take(chunk)
+            self._consume(head)
+            self._consume(chunk)
             count += 1
             total += length
             yield chunk
 
     def _footer(self, count: int, total: int) -> None:
         footer = self._read(_FOOTER_BYTES, self.offset)
-        _, said_count, said_total, said_digest = _FOOTER.unpack_from(footer)
+        _, footer_count, footer_total, footer_digest = _FOOTER.unpack_from(footer)
         if crc32(footer[: _FOOTER.size]) != _CRC.unpack_from(footer, _FOOTER.size)[0]:
             raise self.damaged("the checksum of its footer is wrong")
-        if (said_count, said_total, said_digest) != (count, total, self.digest.digest()):
+        if (footer_count, footer_total, footer_digest) != (count, total, self.digest.digest()):
             raise self.damaged("its footer tells of other chunks")
-        self._take(footer)
+        self._consume(footer)
         if self._files.size(self._descriptor) != self.offset:
             raise self.damaged("it goes on behind its footer")
 
@@ -487,7 +489,7 @@ class _Reader:
             raise self.damaged(f"it ends at byte {offset + len(data)}")
         return data
 
-    def _take(self, data: bytes) -> None:
+    def _consume(self, data: bytes) -> None:
         self.digest.update(data)
         self.offset += len(data)
 
@@ -529,5 +531,5 @@ def _partial_name(meta: SnapshotMeta) -> str:
     return f"receiving-{meta.digest.hex()}.part"
 
 
-def _age(meta: SnapshotMeta) -> tuple[int, int]:
+def _sort_key(meta: SnapshotMeta) -> tuple[int, int]:
     return meta.index, meta.term

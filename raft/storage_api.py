@@ -134,7 +134,7 @@ class Journal(Protocol):
         """
         ...
 
-    def has_room(self, size: int, *, use_reserve: bool = False) -> bool:
+    def has_space(self, size: int, *, use_reserve: bool = False) -> bool:
         """Whether `size` more payload bytes certainly fit on the disk (preallocated, or allocatable now).
 
         A part of the preallocated space is a reserve for no-ops, membership and votes: it counts only with
@@ -208,7 +208,7 @@ class SnapshotStore(Protocol):
         """The newest whose checksums were right at open or when written."""
         ...
 
-    def kept(self) -> list[SnapshotMeta]:
+    def retained(self) -> list[SnapshotMeta]:
         """All kept ones, oldest first. Compaction of the journal may not pass the oldest."""
         ...
 

@@ -171,7 +171,7 @@ class TcpTransport:
         self._dialers: dict[str, asyncio.Task[None]] = {}
         self._out: dict[str, asyncio.Transport] = {}
         self._in: set[_FrameProtocol] = set()
-        self._answering: dict[str, asyncio.Transport] = {}
+        self._incoming_by_peer: dict[str, asyncio.Transport] = {}
         """Newest incoming connection of each peer."""
 
     async def listen(self) -> str:
@@ -193,14 +193,14 @@ class TcpTransport:
             await self.listen()
 
     def set_members(self, addresses: Mapping[str, str]) -> None:
-        wanted = {peer: address for peer, address in addresses.items() if peer != self._node_id and address}
-        for peer in [peer for peer, address in self._addresses.items() if wanted.get(peer) != address]:
+        peers = {peer: address for peer, address in addresses.items() if peer != self._node_id and address}
+        for peer in [peer for peer, address in self._addresses.items() if peers.get(peer) != address]:
             del self._addresses[peer]
             self._dialers.pop(peer).cancel()
-            link = self._out.pop(peer, None)
-            if link is not None:
-                link.close()
-        for peer, address in wanted.items():
+            connection = self._out.pop(peer, None)
+            if connection is not None:
+                connection.close()
+        for peer, address in peers.items():
             if peer not in self._addresses:
                 self._addresses[peer] = address
                 self._dialers[peer] = asyncio.get_running_loop().create_task(
@@ -208,22 +208,22 @@ class TcpTransport:
                 )
 
     def send(self, to: str, frame: bytes) -> None:
-        link = self._out.get(to) or self._answering.get(to)
-        if link is None or link.get_write_buffer_size() > self._buffer_bytes_max:
+        connection = self._out.get(to) or self._incoming_by_peer.get(to)
+        if connection is None or connection.get_write_buffer_size() > self._buffer_bytes_max:
             self.frames_dropped += 1
             return
         if len(frame) < 65536:
-            link.write(_LENGTH.pack(len(frame)) + frame)
+            connection.write(_LENGTH.pack(len(frame)) + frame)
         else:
-            link.writelines((_LENGTH.pack(len(frame)), frame))
+            connection.writelines((_LENGTH.pack(len(frame)), frame))
 
     async def close(self) -> None:
         for dialer in self._dialers.values():
             dialer.cancel()
         await asyncio.gather(*self._dialers.values(), return_exceptions=True)
         self._dialers.clear()
-        for link in self._out.values():
-            link.abort()
+        for connection in self._out.values():
+            connection.abort()
         for protocol in list(self._in):
             protocol.abort()
         if self._server is not None:
@@ -265,11 +265,11 @@ class TcpTransport:
             and hello.node_id != self._node_id
         )
 
-    def opened_out(self, peer: str, link: asyncio.Transport) -> None:
-        self._out[peer] = link
+    def opened_out(self, peer: str, connection: asyncio.Transport) -> None:
+        self._out[peer] = connection
 
-    def closed_out(self, peer: str, link: asyncio.Transport | None) -> None:
-        if self._out.get(peer) is link:
+    def closed_out(self, peer: str, connection: asyncio.Transport | None) -> None:
+        if self._out.get(peer) is connection:
             self._out.pop(peer, None)
         if self._on_link_closed is not None:
             self._on_link_closed(peer)
@@ -277,13 +277,15 @@ class TcpTransport:
     def opened_in(self, protocol: _FrameProtocol) -> None:
         self._in.add(protocol)
 
-    def greeted(self, peer: str, link: asyncio.Transport) -> None:
-        self._answering[peer] = link
+    def handshake_completed(self, peer: str, connection: asyncio.Transport) -> None:
+        self._incoming_by_peer[peer] = connection
 
-    def closed_in(self, protocol: _FrameProtocol, peer: str | None, link: asyncio.Transport | None) -> None:
+    def closed_in(
+        self, protocol: _FrameProtocol, peer: str | None, connection: asyncio.Transport | None
+    ) -> None:
         self._in.discard(protocol)
-        if peer is not None and self._answering.get(peer) is link:
-            del self._answering[peer]
+        if peer is not None and self._incoming_by_peer.get(peer) is connection:
+            del self._incoming_by_peer[peer]
 
     def received(self, peer: str, frame: bytes) -> None:
         if self._on_frame is not None:
@@ -297,19 +299,19 @@ class _FrameProtocol(asyncio.Protocol):
         self._owner = owner
         self._peer = peer
         self._outgoing = peer is not None
-        self._link: asyncio.Transport | None = None
+        self._connection: asyncio.Transport | None = None
         self._buffer = bytearray()
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        link = cast(asyncio.Transport, transport)  # uvloop's is none by inheritance
-        self._link = link
-        link.set_write_buffer_limits(high=64 * 1024 * 1024)
+        connection = cast(asyncio.Transport, transport)  # uvloop's is none by inheritance
+        self._connection = connection
+        connection.set_write_buffer_limits(high=64 * 1024 * 1024)
         if self._outgoing:
             hello = self._owner.hello()
-            link.write(_LENGTH.pack(len(hello)) + hello)
+            connection.write(_LENGTH.pack(len(hello)) + hello)
             assert self._peer is not None
-            self._owner.opened_out(self._peer, link)
+            self._owner.opened_out(self._peer, connection)
         else:
             self._owner.opened_in(self)
 
@@ -330,12 +332,12 @@ class _FrameProtocol(asyncio.Protocol):
             start += 4 + length
             if self._peer is not None:
                 self._owner.received(self._peer, frame)
-            elif not self._greet(frame):
+            elif not self._accept_hello(frame):
                 return
         if start:
             del buffer[:start]
 
-    def _greet(self, frame: bytes) -> bool:
+    def _accept_hello(self, frame: bytes) -> bool:
         try:
             hello = _hello_decoder.decode(frame)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -345,8 +347,8 @@ class _FrameProtocol(asyncio.Protocol):
             self.abort()
             return False
         self._peer = hello.node_id
-        assert self._link is not None
-        self._owner.greeted(hello.node_id, self._link)
+        assert self._connection is not None
+        self._owner.handshake_completed(hello.node_id, self._connection)
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -354,10 +356,10 @@ class _FrameProtocol(asyncio.Protocol):
             self.closed.set_result(None)
         if self._outgoing:
             assert self._peer is not None
-            self._owner.closed_out(self._peer, self._link)
+            self._owner.closed_out(self._peer, self._connection)
         else:
-            self._owner.closed_in(self, self._peer, self._link)
+            self._owner.closed_in(self, self._peer, self._connection)
 
     def abort(self) -> None:
-        if self._link is not None:
-            self._link.abort()
+        if self._connection is not None:
+            self._connection.abort()

@@ -9,7 +9,7 @@ from queue import SimpleQueue
 from typing import Any
 
 
-class Worker:
+class WorkerThread:
     """One daemon thread that runs functions in the order given.
 
     Cheaper than an executor per call: no futures, one wake-up of the loop. The queue is bounded by its

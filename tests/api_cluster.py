@@ -17,7 +17,7 @@ import pytest
 from msgspec import structs
 
 from node.cluster.admin import ClusterView, MemberView
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.feature_levels import LEVEL
 from tests import cluster_rig
 from tests.api_server import Served, serve
 from tests.cluster_rig import Rig

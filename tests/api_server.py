@@ -19,15 +19,15 @@ from unittest.mock import patch
 
 import aiohttp
 
-from node.api.authentication import Authenticator
+from node.api.auth.authentication import Authenticator
 from node.api.server import ApiServer, ApiSettings
 from node.cluster.admin import ClusterAdmin
-from node.cluster.forward import ClusterEngine
+from node.cluster.rpc.forwarding import ClusterEngine
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Overloaded, ThaiyyalError
 from tests.embedded_node import Tenant
-from thaiyyal.credentials import directories, file_name
+from thaiyyal._transport.credentials import credential_directories, credential_file_name
 
 T = TypeVar("T")
 
@@ -73,12 +73,12 @@ class EngineSpy:
         if self.fail_with is not None:
             raise self.fail_with
 
-    async def ask(self, query: Any, *, stale: bool = False) -> Any:
+    async def call_leader(self, query: Any, *, stale: bool = False) -> Any:
         self._check()
         self._queries.append(query)
         self.stale_reads += stale
         canned = self.responses.get(type(query))
-        response = self.real.ask(query, stale=stale) if canned is None else canned(query)
+        response = self.real.call_leader(query, stale=stale) if canned is None else canned(query)
         return await response if inspect.isawaitable(response) else response
 
     async def start(
@@ -146,7 +146,7 @@ class Served:
     address: str
     engine: EngineSpy
     admin: AdminSpy
-    audited: list[Reported]
+    audited: list[ReportedCall]
     """The calls that the server has reported to the audit log."""
 
     def execution_ids(self) -> list[str]:
@@ -190,18 +190,18 @@ async def serve(
         parts,
         settings=settings or ApiSettings(port=0),
         engine=engine,
-        ask=engine.ask,
+        call_leader=engine.call_leader,
         admin=admin,
         facts=lambda: {**parts.facts(), **(facts or {})},
-        tell=lambda call: audited.append(call) or parts.tell(call),
+        report_call=lambda call: audited.append(call) or parts.report_call(call),
     )
     api = node.call(ApiServer, spied, own_api.router.routes, own_api.document)
     host, port = node.call(api.start, tls=tls)
     try:
-        for directory in directories():  # A killed node may have left a credential for this port.
-            (directory / file_name(host, port)).unlink(missing_ok=True)
+        for directory in credential_directories():  # A killed node may have left a credential for this port.
+            (directory / credential_file_name(host, port)).unlink(missing_ok=True)
         address = f"{'http' if tls is None else 'https'}://{host}:{port}"
-        with patch("node.api.authentication.DEFAULT_TENANT", tenant.name):
+        with patch("node.api.auth.authentication.DEFAULT_TENANT", tenant.name):
             async with aiohttp.ClientSession(base_url=address) as http:
                 yield Served(tenant, api, http, address, engine, admin, audited)
     finally:

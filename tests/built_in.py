@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from pathlib import Path
 
-from workflow.templates.template import Template, read_template
+from node.features.templates.format.template import Template, read_template
 
 FOLDER = Path(__file__).parents[1] / "templates"
 NAMES = sorted(path.parent.name for path in FOLDER.glob("*/workflow.json"))

@@ -13,14 +13,15 @@ from typing import Any, Final, get_origin
 from msgspec import NODEFAULT
 from msgspec import inspect as types
 
-from node.bundles import layout
-from node.bundles.file import Versions
 from node.coordinator.replay.source import AnyMove
-from node.coordinator.run.moves import About
-from node.coordinator.state.journal import Kind
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.state import Execution, Stage
-from workflow.messages import ControlPlan
-from workflow.steps.base import Settings
+from node.features.debugging.bundles.format import struct_json
+from node.features.debugging.bundles.format.file import BundleManifest
+from node.language.messages import ControlPlan
+from node.language.steps.base import Settings
+from tests.format_names import recorded_name
 
 FILE: Final = Path(__file__).parent / "data" / "formats" / "bundle_names.json"
 
@@ -28,17 +29,19 @@ FILE: Final = Path(__file__).parent / "data" / "formats" / "bundle_names.json"
 def names() -> dict[str, str]:
     """What each stands for today."""
     found = {
-        f"{kind.__name__}.{each.name}": str(each.value) for kind in (About, Kind, Stage) for each in kind
+        f"{recorded_name(kind)}.{each.name}": str(each.value)
+        for kind in (LookupKind, EntryKind, Stage)
+        for each in kind
     }
     found |= {f"Settings.{name}": "a setting" for name in Settings.__dataclass_fields__}
-    seen, todo = set(), [*types.multi_type_info([AnyMove, Execution, ControlPlan, Versions])]
+    seen, todo = set(), [*types.multi_type_info([AnyMove, Execution, ControlPlan, BundleManifest])]
     while todo:
         for struct in _within(todo.pop()):
             if isinstance(struct, types.StructType | types.DataclassType) and struct.cls not in seen:
                 seen.add(struct.cls)
                 for field in struct.fields:
                     name = f"{(get_origin(struct.cls) or struct.cls).__name__}.{field.encode_name}"
-                    found[name] = _meaning(name, field)
+                    found[f"{recorded_name(struct.cls)}.{field.encode_name}"] = _meaning(name, field)
                     todo.append(field.type)
     return found
 
@@ -53,7 +56,7 @@ def _within(kind: Any) -> Iterator[Any]:
 
 
 def _meaning(name: str, field: types.Field) -> str:
-    has_values = name not in layout._SPECIAL and any(
+    has_values = name not in struct_json._SPECIAL and any(
         isinstance(k, types.BytesType) for k in _within(field.type)
     )
     default = field.default if field.default_factory is NODEFAULT else field.default_factory()

@@ -19,24 +19,24 @@ from functools import lru_cache, partial
 from types import SimpleNamespace
 from typing import Any
 
-from node.bundles.bundle import Bundle
 from node.coordinator.compiler import language_compiler
-from node.coordinator.inprocess import InProcess
-from node.coordinator.replay.process.messages import Language
-from node.coordinator.replay.source import Source
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.replay.process.messages import LanguageEnvironment
+from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import encode_execution, scopes_of
 from node.coordinator.state.tables import encode
-from node.worker import user_steps
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.editor.test_runs.planning.mock_services import preview_services
+from node.language import codec
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import HttpRequest, HttpResponse, Services, Settings, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.values import from_json
+from node.worker.python_steps import user_steps
 from thaiyyal.step_types import describe
-from workflow import codec
-from workflow.execute import run_segment
-from workflow.steps.base import HttpRequest, HttpResponse, Services, Settings, StepType
-from workflow.steps.registry import LEVEL1
-from workflow.trials.stand_ins import harmless_services
-from workflow.values import from_json
 
 ID = "0001a2a4bcbeddf6b88d0546ac"
 BEGIN = 1_800_000_000.0
@@ -62,7 +62,7 @@ def encoded(value: Any) -> bytes:
 
 def bundle_of(
     workflow: Mapping[str, Any] | bytes, inputs: Mapping[str, Any] | None = None, **more: Any
-) -> Bundle:
+) -> DebugBundle:
     """Of an execution that is run until nothing more can happen to it. `more`: see `Run`."""
     return Run(workflow, inputs, **more).bundle()
 
@@ -94,14 +94,16 @@ class Run:
         self._http, self._takes_s, self._reports, self._until = http, takes_s, reports, BEGIN + until_s
         self._step_types, self._settings = dict(step_types or {}), settings
         self._services: Services = replace(
-            harmless_services(lambda: datetime.fromtimestamp(self.now, UTC)),
+            preview_services(lambda: datetime.fromtimestamp(self.now, UTC)),
             **{"settings": settings, "http": self._send, "step_types": self._step_types, **services},
         )
         self._compile = partial(_compiled, settings, tuple(self._step_types.items()))
         self._plans, self._latest, self._moved = {}, {}, defaultdict(list)
         self._coming, self._order, self._cleared, self._taken = [], itertools.count(), set(), set()
         main, _ = self._compile(payload_of(workflow))
-        self.engine = InProcess(main, self._run_task, self, chance=random.Random(seed).random, world=self)
+        self.engine = InProcessEngine(
+            main, self._run_task, self, chance=random.Random(seed).random, world=self
+        )
         for name, child in (children or {}).items():
             self.do(c.RegisterWorkflow(name, self.put(child).plan, "", ""))
         self.put(workflow)
@@ -112,25 +114,25 @@ class Run:
         for after_s, action in script:
             self.at(BEGIN + after_s, lambda action=action: action(self))
 
-    def bundle(self) -> Bundle:
+    def bundle(self) -> DebugBundle:
         asyncio.run(self.finish())
         return self.taken()
 
     async def finish(self) -> None:
         await self.engine.follow()
 
-    def taken(self, id: str | None = None) -> Bundle:
+    def taken(self, id: str | None = None) -> DebugBundle:
         """As things stand."""
         sources = {
-            x.id: Source(
+            x.id: RecordingSource(
                 encode_execution(x), encode(known.plan), known.payload, parts_of(self._moved[x.recording])
             )
             for x in self._latest.values()
             for known in [self.engine.state.definitions[x.plan]]
         }
         own = {name: (each.effect, each.parameters) for name, each in self._step_types.items()}
-        language = Language(asdict(self._settings), own, [])
-        return Bundle(
+        language = LanguageEnvironment(asdict(self._settings), own, [])
+        return DebugBundle(
             id=id or self.id, sources=sources, language=language, version="0.19.0", made_at=self.now
         )
 
@@ -141,8 +143,8 @@ class Run:
         return self._latest[self.id]
 
     def do(self, command) -> Any:
-        [answer] = self.engine.do(command).answers
-        assert not isinstance(answer, Refused), answer
+        [answer] = self.engine.apply_commands(command).answers
+        assert not isinstance(answer, CommandRefused), answer
         return answer
 
     def put(self, workflow):
@@ -187,7 +189,7 @@ class Run:
         self._cleared.update(fx.timers_cleared)
         for key in (*fx.cancels, *fx.ends):
             if key not in self._taken:
-                self.at(self.now, lambda key=key: self.engine.do(c.Withdrawn(*key)))
+                self.at(self.now, lambda key=key: self.engine.apply_commands(c.Withdrawn(*key)))
         for timer in fx.timers:
             self._cleared.discard(timer)
             self.at(timer.due, timer)
@@ -198,7 +200,7 @@ class Run:
         key = task.execution_id, task.segment, task.path, task.attempt
         self._taken.add(key)
         command = self._reports(key, result)
-        self.at(self.now + self._takes_s(step, task.path), lambda: self.engine.do(command))
+        self.at(self.now + self._takes_s(step, task.path), lambda: self.engine.apply_commands(command))
 
     def move_on(self) -> bool:
         while self._coming and self._coming[0][0] <= self._until:
@@ -208,7 +210,7 @@ class Run:
                 if callable(what):
                     what()
                 else:
-                    self.engine.do(
+                    self.engine.apply_commands(
                         c.TimerFired(what.key.id, what.key.segment, what.key.path, what.key.attempt)
                     )
                 return True
@@ -233,7 +235,7 @@ class Run:
 @lru_cache(64)
 def _compiled(settings: Settings, step_types: tuple[tuple[str, StepType], ...], payload: bytes):
     compiled = language_compiler({**LEVEL1, **dict(step_types)}, settings)(payload)
-    return compiled, compiled.whole()
+    return compiled, compiled.full_plan()
 
 
 def _nothing(*_: Any) -> None:

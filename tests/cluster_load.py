@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, TypeVar
 
-from node.features.audit.verify import read_authorities, verify
+from node.features.audit.log.verification.export_verifier import read_authorities, verify
 from tests.cluster_process import Cluster
 from tests.waiting import eventually
 from thaiyyal.client import Client, ClientError, Execution, RetrySettings, Start, Unreachable

@@ -11,27 +11,27 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from node.cluster.autopilot import AutopilotSettings
 from node.cluster.control import ClusterControl
 from node.cluster.control_settings import ControlSettings
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.neighbours import GossipState
+from node.cluster.membership.autopilot import AutopilotSettings
+from node.cluster.membership.discovery import GossipState
 from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.definitions import Compile
+from node.coordinator.definition_cache import CompileFunction
 from node.coordinator.settings import Settings as CoordinatorSettings
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.members import Member
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
 from node.features import schema
-from node.links.settings import LinkClass
-from node.links.status import LinkStatus
-from node.sites import NOWHERE, Site
+from node.language.steps.base import Settings as LanguageSettings
+from node.language.steps.registry import LEVEL1
+from node.peers.settings import TrafficClass
+from node.peers.status import PeerConnectionStatus
+from node.sites import NO_SITE, Site
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
 from tests.waiting import until
-from workflow.steps.base import Settings as LanguageSettings
-from workflow.steps.registry import LEVEL1
 
 RAFT = Settings(
     election_timeout_min_s=0.15, election_timeout_max_s=0.3, heartbeat_interval_s=0.03, read_timeout_s=1.0
@@ -108,10 +108,10 @@ class View:
             return "unknown"
         return "alive" if self._links.reaches(self._node_id, node_id) else "dead"
 
-    def is_up(self, peer: str, cls: LinkClass) -> bool:
+    def is_up(self, peer: str, cls: TrafficClass) -> bool:
         return self._links.reaches(self._node_id, peer)
 
-    def links(self) -> Sequence[LinkStatus]:
+    def links(self) -> Sequence[PeerConnectionStatus]:
         return []
 
     def is_refused_by(self, node_id: str) -> bool:
@@ -132,13 +132,13 @@ class Tasks:
             return "down"
         return "deaf" if node_id in self.deaf else "up"
 
-    def why_no_walls(self, node_id: str) -> str | None:
+    def why_no_sandbox(self, node_id: str) -> str | None:
         return None
 
     def empty_at(self, node_id: str, gone_by: float | None) -> None:
         return None
 
-    def room_of(self, node_id: str) -> None:
+    def capacity_of(self, node_id: str) -> None:
         return None
 
     def running_of(self, node_id: str) -> int:
@@ -195,7 +195,7 @@ class Node:
             clock=self.clock,
             settings=CoordinatorSettings(feature_level=rig.feature_level),
         )
-        site = rig.sites.get(name, NOWHERE)
+        site = rig.sites.get(name, NO_SITE)
         self.coordinator.may_lead = not site.is_witness
         view = View(rig.links, name)
         self.calls = MemoryCalls(rig.links, name)
@@ -277,7 +277,7 @@ class Rig:
         self.nodes: dict[str, Node] = {}
         self.sites: dict[str, Site] = {}  # of those that have one, before they start
         self.feature_level = LEVEL
-        self.compile_payload: Compile = language_compiler(LEVEL1, LanguageSettings())
+        self.compile_payload: CompileFunction = language_compiler(LEVEL1, LanguageSettings())
 
     async def found(self, name: str = "n1") -> Node:
         node = await self._start(name, founder=True)
@@ -289,7 +289,7 @@ class Rig:
         """A node is let in; one with role worker is a name and nothing more."""
         leader = await self.leader()
         _secret, token = await leader.coordinator.create_token("any", 60, 1)
-        await leader.coordinator.admit(token.hash, member(name, role, slots, self.sites.get(name, NOWHERE)))
+        await leader.coordinator.admit(token.hash, member(name, role, slots, self.sites.get(name, NO_SITE)))
         if role == "worker":
             self.links.calls.setdefault(name, MemoryCalls(self.links, name))
             await self.report(name, role, slots)
@@ -309,7 +309,7 @@ class Rig:
 
     async def report(self, name: str, role: str = "voter", slots: int = 2) -> None:
         leader = await self.leader()
-        known = member(name, role, slots, self.sites.get(name, NOWHERE))
+        known = member(name, role, slots, self.sites.get(name, NO_SITE))
         await leader.coordinator.member_up(
             id=known.id,
             address=known.address,
@@ -349,7 +349,7 @@ class Rig:
         try:
             await until(lambda: self.voters() == sorted(names))
         except TimeoutError:
-            says = {name: node.control.steering.last_decision for name, node in self.nodes.items()}
+            says = {name: node.control.membership.last_decision for name, node in self.nodes.items()}
             raise AssertionError(f"voters are {self.voters()}, not {sorted(names)}: {says}") from None
 
     async def close(self) -> None:
@@ -357,8 +357,8 @@ class Rig:
             await node.stop()
 
 
-def member(name: str, role: str = "voter", slots: int = 2, site: Site = NOWHERE) -> Member:
-    level = 1 if site == NOWHERE else LEVEL
-    return Member(
+def member(name: str, role: str = "voter", slots: int = 2, site: Site = NO_SITE) -> ClusterMember:
+    level = 1 if site == NO_SITE else LEVEL
+    return ClusterMember(
         name, f"{name}.test:7411", f"{name}.test:7410", role, "1.0", slots, None, site.labels(), level=level
     )  # type: ignore[arg-type]

@@ -14,7 +14,7 @@ from unittest.mock import patch
 import hypothesis
 import pytest
 
-from cli import wait_notices
+from cli.ui import wait_notices
 
 if TYPE_CHECKING:
     from tests.api_server import Served

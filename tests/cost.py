@@ -30,7 +30,7 @@ from node.process.settings import NodeSettings
 
 RECORD: Final = Path(__file__).parent / "data" / "cost.json"
 ROOT: Final = Path(__file__).parents[1]
-PARTS: Final = ("node", "raft", "gossip", "workflow", "thaiyyal")
+PARTS: Final = ("node", "raft", "gossip", "thaiyyal")
 WORKLOADS: Final = {"W1": one_task(2), "W2": effectful_chain(2)}
 WARM_UP: Final = 10
 ROUNDS: Final = 6
@@ -87,9 +87,9 @@ async def _cheapest(peer: Peer, workload: Workload, budget: Cost | None) -> Cost
 
 
 async def _round(peer: Peer, load: Load) -> Cost:
-    assert peer._up is not None
-    assert peer._up.node.voter is not None
-    journal = peer._up.node.voter.log._journal
+    assert peer._running is not None
+    assert peer._running.node.voter is not None
+    journal = peer._running.node.voter.log._journal
     before = journal.last_index
     with Profile() as profile:
         await load.run(*peer.address, in_flight=1, requests=EXECUTIONS)

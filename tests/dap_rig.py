@@ -12,10 +12,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from cli.dap.framing import framed, read_message
-from cli.dap.session import Session
-from cli.dap.surroundings import Surroundings
-from node.bundles.file import packed
+from cli.debugging.dap.adapter_defaults import AdapterDefaults
+from cli.debugging.dap.framing import encode_message, read_message
+from cli.debugging.dap.session import DapSession
+from node.features.debugging.bundles.format.file import pack_bundle
 from tests.bundles_rig import bundle_of, step_types_of
 
 TIMEOUT_S = 60.0
@@ -105,7 +105,7 @@ def project(folder: Path) -> Path:
     saved(folder / "order.json", ORDER)
     (folder / "mysteps.py").write_text(STEPS)
     (folder / "cli.py").write_text("raise SystemExit('not the command')\n")
-    (folder / "incident.tnx").write_bytes(packed(order_bundle()))
+    (folder / "incident.tnx").write_bytes(pack_bundle(order_bundle()))
     return folder
 
 
@@ -126,7 +126,7 @@ class Editor:
 
     def send(self, **message: Any) -> int:
         self._seq += 1
-        self.line.sendall(framed({"seq": self._seq, **message}))
+        self.line.sendall(encode_message({"seq": self._seq, **message}))
         return self._seq
 
     def ask(self, command: str, **arguments: Any) -> dict[str, Any]:
@@ -210,7 +210,7 @@ def editor() -> Iterator[Editor]:
 
     def serve() -> None:
         with theirs, theirs.makefile("wb", buffering=0) as outgoing:
-            asyncio.run(Session(theirs.makefile("rb"), outgoing, Surroundings([NOWHERE], folder)).run())
+            asyncio.run(DapSession(theirs.makefile("rb"), outgoing, AdapterDefaults([NOWHERE], folder)).run())
 
     adapter = threading.Thread(target=serve, daemon=True)
     adapter.start()

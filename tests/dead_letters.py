@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.coordinator.state.deadletters import number_of
+from node.coordinator.state.executions.deadletters import number_of
 from tests.embedded_node import Tenant
 from tests.waiting import eventually
 

@@ -17,18 +17,18 @@ from typing import Any, Final
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from node.api.authentication import Authenticator, Grants
-from node.api.parts import ApiParts
+from node.api.auth.authentication import AuthenticatedIdentity, Authenticator
+from node.api.dependencies import ApiDependencies
 from node.api.server import ApiSettings
-from node.cluster.questions import Ask
-from node.coordinator.checking import check_payload
-from node.coordinator.state.api_tokens import ALL_TENANTS
-from node.coordinator.state.audit_records import Reported
-from node.coordinator.state.levels import LEVEL
+from node.cluster.rpc.queries import LeaderCaller
+from node.coordinator.payload_validation import check_payload
+from node.coordinator.state.audit.audit_records import ReportedCall
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
+from node.features.access.policies.background import CallAuthorizationService
 from node.features.api import Api
-from node.features.decisions.background import Decisions
-from node.features.rules.background import CallRights
+from node.features.approvals.change_requests.background import ChangeRequestService
 from tests.forward_rig import engine_of
 from tests.level2_rig import Level2, level2
 from thaiyyal.client import Client, RetrySettings
@@ -49,7 +49,12 @@ class Deciding:
     to the audit log, of calls that left no command."""
 
     def __init__(
-        self, level2: Level2, address: str, ask: Ask, decisions: Decisions, told: list[Reported]
+        self,
+        level2: Level2,
+        address: str,
+        ask: LeaderCaller,
+        decisions: ChangeRequestService,
+        told: list[ReportedCall],
     ) -> None:
         self.level2 = level2
         self.address = address
@@ -76,14 +81,14 @@ class NoMasterKey(Missing):
         return False
 
 
-async def _grants(shown: str) -> Grants:
+async def _grants(shown: str) -> AuthenticatedIdentity:
     name, groups, _ = shown.split(".")
     named = tuple(filter(None, groups.split("-")))
     role = next((ROLES[group] for group in named if group in ROLES), "guest")
     tenant = ALL_TENANTS if "everywhere" in named else "default"
     if "inside" in named:
-        return Grants(f"token:{name} ({name})", "token", {tenant: role})
-    return Grants(f"jwt:{name}", "jwt", {tenant: role}, groups=named)
+        return AuthenticatedIdentity(f"token:{name} ({name})", "token", {tenant: role})
+    return AuthenticatedIdentity(f"jwt:{name}", "jwt", {tenant: role}, groups=named)
 
 
 @contextlib.asynccontextmanager
@@ -92,36 +97,36 @@ async def deciding(data_dir: Path, *, level: int = LEVEL, **parts: Any) -> Async
     async with level2(level=level) as it:
         engine = engine_of(it.engine)
         missing: Any = Missing()
-        told: list[Reported] = []
-        rights = CallRights(engine.ask, it.engine.rights)
-        decisions = Decisions(engine.ask, it.engine, it.engine.cluster_level)
+        told: list[ReportedCall] = []
+        rights = CallAuthorizationService(engine.call_leader, it.engine.authorizer)
+        decisions = ChangeRequestService(engine.call_leader, it.engine, it.engine.cluster_level)
         api = Api(
-            ApiParts(
+            ApiDependencies(
                 engine=engine,
                 settings=ApiSettings(port=0),
                 authenticator=Authenticator(jwt=_grants),
-                trusted=lambda: "",
+                trusted_certificate=lambda: "",
                 check=check_payload,
                 step_types=list,
                 facts=lambda: {"version": "0.0.0-test", "node_id": "n1", "data_dir": os.fspath(data_dir)},
                 figures=dict,
                 ready=lambda: "",
-                ask=engine.ask,
-                tell=told.append,
+                call_leader=engine.call_leader,
+                report_call=told.append,
                 admin=missing,
                 payloads=missing,
                 vault=missing,
                 opening=NoMasterKey(),
                 background={"rules": rights, "decisions": decisions, **parts},
                 level=it.engine.cluster_level,
-                judging=rights,
-                holding=decisions,
+                policies=rights,
+                change_requests=decisions,
             )
         )
         decisions.open(api)
         host, port = await api.start()
         try:
-            yield Deciding(it, f"http://{host}:{port}", engine.ask, decisions, told)
+            yield Deciding(it, f"http://{host}:{port}", engine.call_leader, decisions, told)
         finally:
             await api.close()
 

@@ -6,12 +6,12 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 import msgspec
 
-from node.coordinator.state.packages import KeptPackage
+from node.coordinator.state.resources.packages import StoredPackage
 from node.coordinator.state.state import State
-from thaiyyal.contract.describing import describe_step
+from node.language.packages.descriptions import PackageDescription
 from thaiyyal.contract.fields import Code
+from thaiyyal.contract.introspection import describe_step
 from thaiyyal.step_types import describe
-from workflow.packages.described import Package
 
 
 class Found(TypedDict):
@@ -45,7 +45,7 @@ def shout(text: str = "") -> str:
     return text.upper()
 
 
-def acme(version: str = "1.0.0", *, without: str = "") -> Package:
+def acme(version: str = "1.0.0", *, without: str = "") -> PackageDescription:
     declared = (
         describe(query, name="acme.query", effect="read"),
         describe(execute, name="acme.execute", repeatable=True),
@@ -56,11 +56,11 @@ def acme(version: str = "1.0.0", *, without: str = "") -> Package:
     steps["acme.query"]["connection"] = "acme"
     steps["acme.query"]["schema"]["properties"]["connection"]["x-connection"] = "acme"
     steps.pop(without, None)
-    return msgspec.convert({"name": "acme", "version": version, "steps": steps}, Package)
+    return msgspec.convert({"name": "acme", "version": version, "steps": steps}, PackageDescription)
 
 
-def add(state: State, package: Package) -> None:
-    state.packages[package.pin] = KeptPackage(package, (), "1")
+def add(state: State, package: PackageDescription) -> None:
+    state.packages[package.pin] = StoredPackage(package, (), "1")
 
 
 def one_step(type: str, **data: Any) -> dict[str, Any]:

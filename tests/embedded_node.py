@@ -45,15 +45,15 @@ from urllib.request import Request, urlopen
 from uvloop.loop import TCPTransport
 
 from cli.main import main
-from cli.start_options import node_settings, start_settings
-from cli.wall_options import with_walls
-from node.api.local_access import IN_DATA_DIR
+from cli.server.sandbox_options import with_sandbox_settings
+from cli.server.start_options import node_settings, start_settings
+from node.api.auth.local_access import IN_DATA_DIR
 from node.api.server import ApiServer
-from node.coordinator.leader import remote
+from node.coordinator.leader.workers import remote_workers
 from node.event_loop import EventLoop
 from node.features import schema
-from node.features.analytics import answering
-from node.process.assembly import Assembly
+from node.features.analytics import query_executor
+from node.process.assembly import NodeAssembly
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from node.telemetry.logs import JsonFormatter
@@ -167,22 +167,20 @@ class EmbeddedNode(Endpoint):
         """Start the node and wait until it is ready. After `stop`, it starts again with the same data and URL."""
         self._log = io.StringIO()
         self._resumed = threading.Event()
-        answering.CATCH_UP_S = ANALYTICS_WAIT_S
+        query_executor.CATCH_UP_S = ANALYTICS_WAIT_S
         with ExitStack() as cleanup:
             cleanup.enter_context(_environment(self.env))
             settings = self._settings()
             self._logging = cleanup.enter_context(ExitStack())
             self._logging.enter_context(self._capturing_logs())
             self._loop = cleanup.enter_context(_loop_in_thread())
-            long_leases = partial(remote.RemoteSettings, lease_s=2 * _DAY_S, fresh_s=_DAY_S)
+            long_leases = partial(remote_workers.RemoteSettings, lease_s=2 * _DAY_S, fresh_s=_DAY_S)
             if settings.worker.load:
                 cleanup.enter_context(_private_step_types(settings.worker.load))
             with (
-                patch.object(remote, "RemoteSettings", long_leases),
+                patch.object(remote_workers, "RemoteSettings", long_leases),
                 patch.object(agent, "AgentSettings", partial(agent.AgentSettings, lease_s=_DAY_S)),
-                patch(
-                    "node.process.peer._settle_memory"
-                ),  # It would retune the garbage collector of all tests.
+                patch("node.process.peer._tune_gc"),  # It would retune the garbage collector of all tests.
             ):
                 self.peer: Peer = self.call(Peer, settings)
                 self.call(self.peer.start)
@@ -212,22 +210,22 @@ class EmbeddedNode(Endpoint):
             settings = node_settings(
                 **{key: each for key, each in context.params.items() if key not in unused}
             )
-            return replace(settings, worker=with_walls(settings.worker, context.params))
+            return replace(settings, worker=with_sandbox_settings(settings.worker, context.params))
 
     def _is_ready(self) -> bool:
         self.check_health()
         return not self.peer.not_ready_reason() and self.parts.cluster_level() == schema().level
 
     @property
-    def parts(self) -> Assembly:
+    def parts(self) -> NodeAssembly:
         """The components of the node. Use them through `call` or `submit`, because they are not thread-safe."""
-        assert self.peer._up is not None
-        return self.peer._up.node
+        assert self.peer._running is not None
+        return self.peer._running.node
 
     @property
     def api(self) -> ApiServer:
-        assert self.peer._up is not None
-        return self.peer._up.api
+        assert self.peer._running is not None
+        return self.peer._running.api
 
     @property
     def environment(self) -> dict[str, str]:

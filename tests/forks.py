@@ -43,7 +43,7 @@ _PRELOADED: Final = (
     "node.process.main",
     "node.telemetry.collector",
     "node.telemetry.logs",
-    "node.worker.named_clients",
+    "node.worker.http_steps.clients_file",
     "rich.progress",
 )
 _MESSAGE_BYTES_MAX: Final = 128 << 10
@@ -158,20 +158,20 @@ def _import_all() -> None:
     import msgspec
 
     import thaiyyal
-    from cli import wait_notices
-    from cli.commands import load
+    from cli.command_registry import load_command
+    from cli.ui import wait_notices
     from node import features
     from node.build import build
-    from node.cluster.questions import answer_of, by_method
-    from node.features.analytics import answering
+    from node.cluster.rpc.queries import group_by_method, response_type_of
+    from node.features.analytics import query_executor
+    from node.language.v2 import formats
     from node.values.fields import mapper_of
     from tests.waiting import ANALYTICS_WAIT_S
-    from workflow.level2 import formats
 
-    answering.CATCH_UP_S = ANALYTICS_WAIT_S
+    query_executor.CATCH_UP_S = ANALYTICS_WAIT_S
     wait_notices.DELAY_S = 3600.0  # tests/conftest.py gives the reason.
     for command in ("start", "status", "run", "list"):
-        load(command)
+        load_command(command)
     for name in _PRELOADED:
         importlib.import_module(name)
     client = thaiyyal.Client()
@@ -181,10 +181,10 @@ def _import_all() -> None:
     formats.preload()
     features.load()
     features.metrics()
-    for kind in features.questions():
+    for kind in features.leader_request_types():
         mapper_of(kind)
-        mapper_of(answer_of(kind))
-    for kinds in by_method(features.questions()).values():
+        mapper_of(response_type_of(kind))
+    for kinds in group_by_method(features.leader_request_types()).values():
         msgspec.msgpack.Decoder(kinds)
     gc.freeze()
     gc.enable()

@@ -27,106 +27,108 @@ from msgspec.inspect import StructType, Type, type_info
 
 from gossip import messages as gossip
 from gossip.meta import NodeMeta
-from node.cluster import admin, control, facts, signing, trust_wire, vault_rows
-from node.cluster import wire as engine
-from node.cluster.near import wire as near
+from node.cluster import admin, control, vault_rows
+from node.cluster.local_reads import wire as near
+from node.cluster.membership import facts
 from node.cluster.payloads import wire as payload_wire
-from node.cluster.questions import COMMAND, by_method
+from node.cluster.pki import certificate_signer, trust_wire
+from node.cluster.rpc import wire as engine
+from node.cluster.rpc.queries import COMMAND, group_by_method
+from node.coordinator import change_feed, operations
 from node.coordinator import engine as views
-from node.coordinator import feed, operations
 from node.coordinator.audit_log import index as audit_index
-from node.coordinator.leader import asking, marking, needs, unlocking
-from node.coordinator.leader.usual_times import Usual
-from node.coordinator.leader.version_nodes import Use
+from node.coordinator.leader.operations import approvals
+from node.coordinator.leader.reads.duration_cache import DurationStats
+from node.coordinator.leader.scheduling import pool_demand
+from node.coordinator.leader.security import classification, key_release
+from node.coordinator.leader.versions.node_requirements import WorkflowNodeUsage
 from node.coordinator.replay.source import AnyMove
 from node.coordinator.run import commands
-from node.coordinator.run.commands.releases import Moving
-from node.coordinator.state import (
-    access,
-    api_tokens,
-    audit_segments,
-    breakers,
-    data_classes,
-    deadletters,
-    journal,
-    key_rows,
-    keyed,
-    members,
-    payloads,
-    regions,
-    rights,
-    state,
-    trust,
-    usage,
-    vault,
-    workflows,
-)
-from node.coordinator.state.budgets import Budget
-from node.coordinator.state.connections import Connection
+from node.coordinator.run.commands.releases import LabelCommand
+from node.coordinator.state import state
+from node.coordinator.state.audit import audit_segments
+from node.coordinator.state.auth import access, api_tokens, rbac
+from node.coordinator.state.cluster import members, regions, trust
+from node.coordinator.state.cost import usage
+from node.coordinator.state.cost.budgets import Budget
+from node.coordinator.state.executions import deadletters, journal
+from node.coordinator.state.flow_control import breakers, keyed_state
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.packages import KeptPackage
-from node.coordinator.state.releases import Counts
+from node.coordinator.state.privacy import data_classes, key_rows
+from node.coordinator.state.resources import payloads, vault, workflows
+from node.coordinator.state.resources.connections import StoredConnection
+from node.coordinator.state.resources.packages import StoredPackage
+from node.coordinator.state.resources.releases import ReleaseCounts
 from node.coordinator.state.store import audit, history, history_copy, recording_rows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.tables import Table
-from node.features import features, questions, schema
+from node.features import features, leader_request_types, schema
+from node.features.access.policies import impact_analysis
 from node.features.analytics import step as reporting
-from node.features.analytics.goals import questions as goals
-from node.features.analytics.goals.counting import Late
-from node.features.analytics.goals.inquiries import Counted
-from node.features.audit import questions as audit_log
-from node.features.audit import voters as audit_voters
-from node.features.backup.format import KEYS, Decoder, Encoder, Header, Section, Trailer, encode_frame
-from node.features.blockers.report import Blockers
-from node.features.connections import questions as connections
-from node.features.connections import troubles, trying
-from node.features.cost.budgets import questions as budgets
-from node.features.cost.prices.questions import PricesView
-from node.features.cost.pricing import Line
-from node.features.cost.report import inquiries as splitting
-from node.features.cost.report import questions as bills
-from node.features.cost.sizes import inquiries as measuring
-from node.features.cost.sizes import questions as sizes
+from node.features.analytics.slos import queries as goals
+from node.features.analytics.slos.analytics_queries import SloCountResult
+from node.features.analytics.slos.status import OverdueCounts
+from node.features.approvals.change_requests import pending_approvals
+from node.features.approvals.change_requests import views as requests
+from node.features.approvals.change_requests.label_moves import LabelMovePreview
+from node.features.audit.log import queries as audit_log
+from node.features.audit.log import segment_transfer as audit_voters
+from node.features.backup.format import (
+    KEY_FILE_MAGIC,
+    BackupDecoder,
+    BackupEncoder,
+    BackupHeader,
+    BackupSection,
+    BackupTrailer,
+    encode_frame,
+)
+from node.features.cost.budgets import queries as budgets
+from node.features.cost.prices.queries import PricesView
+from node.features.cost.pricing import BillLine
+from node.features.cost.report import analytics_queries as splitting
+from node.features.cost.report import queries as bills
+from node.features.cost.sizes import analytics_queries as measuring
+from node.features.cost.sizes import queries as sizes
 from node.features.dead_letters import views as letters
-from node.features.decisions import approvals
-from node.features.decisions import views as requests
-from node.features.decisions.moves import MoveView
-from node.features.kv import questions as values
+from node.features.editor.test_runs.sample_runs import queries as verdicts
+from node.features.executions.blockers.report import Blockers
+from node.features.executions.statistics import queries as insight
+from node.features.executions.statistics import summary
+from node.features.executions.step_logs import lines as steplogs
+from node.features.integrations.connections import connection_tester, last_errors
+from node.features.integrations.connections import queries as connections
+from node.features.integrations.packages.machines import ClusterMachines
+from node.features.integrations.packages.queries import PackageDependents, PackageNodeStatus
+from node.features.kv import queries as values
 from node.features.kv import state as kv
-from node.features.marks import leftovers, older, recipes
-from node.features.optimizing.expecting import inquiries as expecting
-from node.features.packages.machines import Machines
-from node.features.packages.questions import Needs, OnNode
-from node.features.regions.drills import words
-from node.features.rules import past
-from node.features.schedules import rows as schedules
-from node.features.schedules import views as due_times
-from node.features.schedules.triggers import questions as triggers
-from node.features.schedules.triggers import wire as holding
-from node.features.statistics import questions as insight
-from node.features.statistics import summary
-from node.features.step_logs import lines as steplogs
-from node.features.templates import stored as catalogues
-from node.features.templates.publishing.questions import SampleDrawn
-from node.features.templates.using.questions import MadeFrom
+from node.features.optimizer.estimates import analytics_queries as expecting
+from node.features.privacy.classification import candidates, payload_cleanup, recipes
+from node.features.regions.drills import protocol
+from node.features.templates import storage as catalogues
+from node.features.templates.format import index, origin, packed
+from node.features.templates.format.parameters import fill_template
+from node.features.templates.format.template import read_template
+from node.features.templates.instantiation.queries import WorkflowTemplateOrigin
+from node.features.templates.publishing.queries import ExecutionSampleResponse
+from node.features.triggers import rows as schedules
+from node.features.triggers import views as due_times
+from node.features.triggers.message_triggers import queries as triggers
+from node.features.triggers.message_triggers import wire as holding
 from node.identity import join_messages
-from node.links import call_messages, hello
-from node.sampling import questions as verdicts
-from node.worker import session
+from node.language import messages as workflow
+from node.peers import hello, rpc_messages
+from node.worker import task_protocol
 from raft import messages as raft
 from raft import storage_api, transport
 from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
 from tests import bundle_formats
 from tests.features.templates.to_be_used import greeting, template_of, written
+from tests.format_names import recorded_name
 from tests.unit.coordinator.plans import Machine, chain
-from workflow import messages as workflow
-from workflow.templates import index, origin, packed
-from workflow.templates.parameters import filled
-from workflow.templates.template import read_template
 
-ASKED: Final = by_method(questions())
+ASKED: Final = group_by_method(leader_request_types())
 CommandCall: Final = engine.CommandCall[ASKED[COMMAND]]  # type: ignore[valid-type]
 DIRECTORY: Final = Path(__file__).parent / "data" / "formats"
 
@@ -141,15 +143,15 @@ class Family(NamedTuple):
 _COMMANDS: Any = Union[schema().commands]  # noqa: UP007
 
 FAMILIES: Final[dict[str, Family]] = {
-    "links": Family((), (hello.Hello, hello.Welcome, hello.Refusal)),
-    "calls": Family((call_messages.Message,)),
-    "tasks": Family((session.TaskMessage,)),
+    "links": Family((), (hello.PeerHello, hello.PeerWelcome, hello.PeerRefusal)),
+    "calls": Family((rpc_messages.Message,)),
+    "tasks": Family((task_protocol.TaskMessage,)),
     "segments": Family((), (workflow.Task, workflow.SegmentResult, workflow.ControlPlan)),
     "engine": Family(
         (ASKED[COMMAND],),
         (
             engine.StartCall,
-            engine.StartAnswer,
+            engine.StartResponse,
             engine.GetCall,
             ASKED["engine.list"],
             ASKED["engine.history"],
@@ -160,13 +162,13 @@ FAMILIES: Final[dict[str, Family]] = {
             CommandCall,
             views.ExecutionView,
             views.ExecutionEvent,
-            operations.Why,
+            operations.ExecutionExplanation,
             operations.QueueView,
             operations.QueueDemand,
             operations.QueueViewInRegions,
             operations.QueueDemandInRegions,
             operations.BreakerView,
-            views.Page,
+            views.ExecutionPage,
             views.WorkflowView,
         ),
     ),
@@ -174,22 +176,22 @@ FAMILIES: Final[dict[str, Family]] = {
         (),
         (
             facts.NodeFacts,
-            history_copy.PageRequest,
+            history_copy.HistoryPageRequest,
             admin.ClusterView,
             admin.MemberView,
             admin.TokenView,
-            control._Node,
-            control._To,
-            control._NewToken,
-            control._Replace,
-            trust_wire.Follow,
-            trust_wire.Trusted,
-            trust_wire.Renewal,
-            signing._Admission,
-            signing._Signature,
+            control._NodeRequest,
+            control._TransferRequest,
+            control._TokenRequest,
+            control._RotateRequest,
+            trust_wire.TrustPoll,
+            trust_wire.TrustBundle,
+            trust_wire.RenewalRequest,
+            certificate_signer._Admission,
+            certificate_signer._SignRequest,
             join_messages.JoinRequest,
             join_messages.JoinCall,
-            join_messages.JoinAnswer,
+            join_messages.JoinResponse,
             join_messages.JoinProblem,
         ),
     ),
@@ -197,32 +199,34 @@ FAMILIES: Final[dict[str, Family]] = {
         (ASKED["engine.audit"],),
         (
             audit_log.AuditPage,
-            audit_log.Exported,
+            audit_log.AuditExportChunk,
             audit_log.AuditStatus,
-            audit_log.Statement,
-            audit_segments.Segment,
-            audit_index.Head,
-            audit_voters._Asked,
+            audit_log.SegmentStatement,
+            audit_segments.AuditSegment,
+            audit_index.SegmentIndexHead,
+            audit_voters._RangeRequest,
         ),
     ),
-    "packages": Family((ASKED["engine.packages"],), (KeptPackage, Needs, OnNode, Machines)),
-    "releases": Family((), (Moving,)),
-    "label_answers": Family((), (MoveView, Use)),
-    "commands": Family((_COMMANDS, commands.Batch[_COMMANDS] | commands.Part)),
+    "packages": Family(
+        (ASKED["engine.packages"],), (StoredPackage, PackageDependents, PackageNodeStatus, ClusterMachines)
+    ),
+    "releases": Family((), (LabelCommand,)),
+    "label_answers": Family((), (LabelMovePreview, WorkflowNodeUsage)),
+    "commands": Family((_COMMANDS, commands.Batch[_COMMANDS] | commands.BatchPart)),
     "state": Family(
         (),
         (
             state.Execution,
-            workflows.Workflow,
-            workflows.Deleted,
-            Counts,
+            workflows.StoredWorkflow,
+            workflows.DeletedWorkflow,
+            ReleaseCounts,
             state.Limits,
-            keyed.Rate,
-            members.Member,
-            members.Token,
+            keyed_state.RateReservations,
+            members.ClusterMember,
+            members.StoredJoinToken,
             breakers.Breaker,
             deadletters.DeadLetter,
-            deadletters.Totals,
+            deadletters.DeadLetterTotals,
             payloads.PayloadRow,
             usage.UsageRow,
             vault.VaultRow,
@@ -232,119 +236,179 @@ FAMILIES: Final[dict[str, Family]] = {
             trust.Trust,
             api_tokens.ApiToken,
             access.Quota,
-            journal.Entry,
+            journal.JournalEntry,
             history.HistoryPage,
             audit.AuditRange,
-            Header,
-            Trailer,
+            BackupHeader,
+            BackupTrailer,
         ),
     ),
     "letters": Family(
         (ASKED["engine.letters"],),
         (
-            letters.LetterView,
-            letters.LetterPage,
-            letters.LetterGroups,
-            letters.LetterChanges,
-            letters.SomeChanged,
+            letters.DeadLetterView,
+            letters.DeadLetterPage,
+            letters.DeadLetterGroups,
+            letters.DeadLetterBulkResult,
+            letters.DeadLetterChunkResult,
         ),
     ),
     "values": Family((ASKED["engine.kv"],), (values.KvView, values.KvPage)),
     "insight": Family(
         (ASKED["engine.insight"],),
-        (insight.DefinitionView, summary.Statistics, summary.WorkflowStatistics, summary.UsageReport),
+        (
+            insight.ExecutionDefinitionView,
+            summary.ExecutionStatistics,
+            summary.WorkflowStatistics,
+            summary.UsageReport,
+        ),
     ),
     "blockers": Family((), (Blockers,)),
     "steplogs": Family(
-        (), (steplogs.StepLine, steplogs.Look, steplogs.Found, steplogs.Gathered, steplogs.Page)
+        (),
+        (
+            steplogs.StepLine,
+            steplogs.StepLogReadRequest,
+            steplogs.StepLogReadResult,
+            steplogs.GatheredStepLogs,
+            steplogs.StepLogPage,
+        ),
     ),
     "payloads": Family(
-        (), (payload_wire.PinCall, payload_wire.Pinned, payload_wire.StoredCall, payload_wire.Looked)
+        (),
+        (
+            payload_wire.PinCall,
+            payload_wire.PinResponse,
+            payload_wire.StoredCall,
+            payload_wire.PayloadLocation,
+        ),
     ),
-    "marked": Family((ASKED["engine.marked"],), (marking.Entry, unlocking.Unlocked, unlocking.Read)),
-    "resealing": Family((), (older.OlderPage, recipes.Recipe, leftovers.Searched)),
+    "marked": Family(
+        (ASKED["engine.marked"],),
+        (classification.InboundEncryption, key_release.ReleasedKeys, key_release.ClassifiedDataRead),
+    ),
+    "resealing": Family(
+        (),
+        (
+            candidates.ReencryptionCandidatePage,
+            recipes.ReencryptionRecipe,
+            payload_cleanup.PayloadCleanupProgress,
+        ),
+    ),
     "connections": Family(
         (),
         (
-            Connection,
+            StoredConnection,
             connections.ListConnections,
             connections.ConnectionView,
-            troubles.Trouble,
-            trying.Trial,
-            trying.Tested,
+            last_errors.LastConnectionError,
+            connection_tester.ConnectionTestRequest,
+            connection_tester.ConnectionTestOutcome,
         ),
     ),
-    "vault": Family((), (vault_rows.RowsAnswer, vault_rows.PutCall, vault_rows.DeleteCall)),
-    "questions": Family((), (ASKED["engine.question"], asking.QuestionView)),
-    "decisions": Family((), (approvals.ApprovalView, requests.RequestView)),
+    "vault": Family(
+        (), (vault_rows.VaultRowsResponse, vault_rows.VaultPutRequest, vault_rows.VaultDeleteRequest)
+    ),
+    "questions": Family((), (ASKED["engine.question"], approvals.ApprovalRequestView)),
+    "decisions": Family((), (pending_approvals.PendingApprovalView, requests.ChangeRequestView)),
     "triggers": Family(
         (),
-        (holding.Hold, holding.Held, holding.Peek, triggers.ToRead, triggers.Progress, triggers.NextMessages),
+        (
+            holding.AssignmentRequest,
+            holding.AssignmentResponse,
+            holding.PeekRequest,
+            triggers.ConsumerConfig,
+            triggers.ReadSessionProgress,
+            triggers.PeekResult,
+        ),
     ),
     "schedules": Family(
-        (), (schedules.Claim, due_times.DueView, due_times.ScheduleView, due_times.CalendarView)
+        (), (schedules.RunClaim, due_times.ScheduledTimeView, due_times.ScheduleView, due_times.CalendarView)
     ),
-    "goals": Family((), (goals.Found, Late, Counted)),
-    "needs": Family((), (needs.Work,)),
-    "budgets": Family((), (Budget, budgets.Found)),
-    "bills": Family((), (PricesView, bills.Report, Line, splitting.Charge, splitting.Share)),
-    "sizes": Family((), (sizes.AskedSizes, sizes.Pools, measuring.Wanted, measuring.Needs, measuring.Load)),
-    "usual_times": Family((), (expecting.Wanted, expecting.Task, Usual)),
-    "reports": Family((), (reporting._Wanted,)),
-    "many": Family((), (engine.ManyCall,)),
+    "goals": Family((), (goals.SloSnapshot, OverdueCounts, SloCountResult)),
+    "needs": Family((), (pool_demand.PoolDemand,)),
+    "budgets": Family((), (Budget, budgets.BudgetSnapshot)),
+    "bills": Family(
+        (), (PricesView, bills.CostReport, BillLine, splitting.WorkflowCharge, splitting.CostShare)
+    ),
+    "sizes": Family(
+        (),
+        (
+            sizes.RequestedSizes,
+            sizes.NodeClassPools,
+            measuring.StepAttemptSelector,
+            measuring.MeasuredStepUsage,
+            measuring.NodeClassLoad,
+        ),
+    ),
+    "usual_times": Family((), (expecting.DurationsRequest, expecting.TaskDescriptor, DurationStats)),
+    "reports": Family((), (reporting._AdmissionRequest,)),
+    "many": Family((), (engine.BatchReadCall,)),
     "near": Family(
         (),
         (
-            engine.Indexed,
-            engine.IndexedAnswer,
-            near.NearCall,
-            near.NearAnswer,
-            near.NearEvents,
-            near.Standing,
-            near.PaceCall,
-            near.Pace,
+            engine.IndexedCall,
+            engine.IndexedResponse,
+            near.LocalReadRequest,
+            near.LocalReadResponse,
+            near.LocalEventsPage,
+            near.LocalReplicaStatus,
+            near.LeaderProgressRequest,
+            near.LeaderProgress,
             payload_wire.RelayCall,
         ),
     ),
-    "feed": Family((), (feed.Piece, feed.Touched)),
+    "feed": Family((), (change_feed.FeedPiece, change_feed.BatchChanges)),
     "recordings": Family((AnyMove,), (recording_rows.RecordingsPage,)),
-    "forks": Family((), (operations.Fork, operations.Forecast, state.Kept, state.Brought)),
-    "catalogues": Family((), (catalogues.Head, MadeFrom)),
-    "samples": Family((), (verdicts.GetVerdict, verdicts.VerdictFound, SampleDrawn)),
-    "drills": Family((), (regions.Drained, regions.Home, regions.Drill, words.Word, words.Heard)),
-    "rules": Family((), (rights.RuleText, past.Past)),
+    "forks": Family(
+        (),
+        (operations.ForkOperation, operations.ForkPreview, state.SavedLoopProgress, state.InheritedProgress),
+    ),
+    "catalogues": Family((), (catalogues.CatalogueManifest, WorkflowTemplateOrigin)),
+    "samples": Family((), (verdicts.GetVerdict, verdicts.VerdictResponse, ExecutionSampleResponse)),
+    "drills": Family(
+        (),
+        (
+            regions.RegionDrain,
+            regions.HomeRegion,
+            regions.Drill,
+            protocol.DrillMessage,
+            protocol.DrillResponse,
+        ),
+    ),
+    "rules": Family((), (rbac.PolicyText, impact_analysis.PastCallHistory)),
     "raft": Family((raft.Message,), (storage_api.Config, transport._Hello)),
     "gossip": Family((gossip.DatagramMessage, gossip.StreamMessage), (NodeMeta,)),
 }
 
 ELSEWHERE: Final = {
-    "node.cluster.questions.Question",  # what each of them begins with
-    "node.cluster.questions.Change",
-    "node.features.queues.questions.ListQueues",  # they travel as nil, or as their only field
-    "node.features.queues.questions.ListBreakers",
-    "node.features.queues.questions.GetDemand",
-    "node.features.original.questions.NamedClients",
-    "node.api.questions.Permitted",
-    "node.coordinator.audit_log.segmenting.Asked",  # between a node and its own process
-    "node.coordinator.audit_log.segmenting.Answer",
-    "node.coordinator.replay.process.messages.Chunk",
-    "node.coordinator.replay.process.messages.Given",
-    "node.coordinator.replay.source.Source",
-    "node.coordinator.run.moves.Move",  # what moves begin with
-    "node.coordinator.run.moves._OfStep",
-    "node.coordinator.replay.player.Told",  # made of the journal, and kept nowhere
-    "node.replaying.rule.Done",  # applied in a replay, and kept nowhere
-    "node.coordinator.state.state._Run",  # what Execution and Body begin with
+    "node.cluster.rpc.queries.Query",  # what each of them begins with
+    "node.cluster.rpc.queries.Mutation",
+    "node.features.queues.queries.ListQueues",  # they travel as nil, or as their only field
+    "node.features.queues.queries.ListBreakers",
+    "node.features.queues.queries.GetQueueDemand",
+    "node.features.executions.original_api.queries.ListHttpClients",
+    "node.api.shared.queries.ListPermissions",
+    "node.coordinator.audit_log.segmenter.SegmenterRequest",  # between a node and its own process
+    "node.coordinator.audit_log.segmenter.SegmenterResponse",
+    "node.coordinator.replay.process.messages.JobPayloadChunk",
+    "node.coordinator.replay.process.messages.JobDataResponse",
+    "node.coordinator.replay.source.RecordingSource",
+    "node.coordinator.run.recordings.recorded_events.RecordedEvent",  # what moves begin with
+    "node.coordinator.run.recordings.recorded_events._StepEvent",
+    "node.coordinator.replay.player.ReconstructedReport",  # made of the journal, and kept nowhere
+    "node.features.debugging.replay.rule.CallbackCommand",  # applied in a replay, and kept nowhere
+    "node.coordinator.state.state._ScopeBase",  # what Execution and Body begin with
     "node.coordinator.state.commands.Command",  # and what commands do
-    "node.coordinator.state.commands.Own",
-    "node.coordinator.run.commands.executions._OfAttempt",
-    "node.coordinator.run.commands.operations._OfExecution",
+    "node.coordinator.state.commands.InternalCommand",
+    "node.coordinator.run.commands.executions._AttemptCommand",
+    "node.coordinator.run.commands.operations._OperatorCommand",
     "node.coordinator.state.effects.TimerKey",
-    "node.coordinator.state.keyed.Cached",
-    "node.coordinator.state.payloads.PayloadView",
-    "node.coordinator.state.state.Dedupe",
-    "node.features.kv.state.KvDone",
-    "node.values.signal_links.SignalLinks",  # from a node to its runners
+    "node.coordinator.state.flow_control.keyed_state.CachedValue",
+    "node.coordinator.state.resources.payloads.PayloadView",
+    "node.coordinator.state.state.DedupeRecord",
+    "node.features.kv.state.KvOperation",
+    "node.values.signed_links.LinkSigner",  # from a node to its runners
     "gossip.messages.Member",
     "gossip.messages._Tagged",
     "raft.messages._Kind",
@@ -352,20 +416,8 @@ ELSEWHERE: Final = {
 """Arrays that stay in one process, or are columns of a table. So do all of `node.worker.messages` and
 `node.graphql.messages` that nothing above refers to: a node and its processes are started from the same files."""
 
-NAMED_FIRST: Final = {
-    "ExplainExecution": "WhyCall",
-    "GetHistory": "HistoryCall",
-    "GetWorkflow": "WorkflowCall",
-    "ListExecutions": "ListCall",
-    "ListWorkflows": "WorkflowsCall",
-}
 
 encode: Final = msgspec.msgpack.Encoder(enc_hook=str).encode
-
-
-def name_of(kind: Any) -> str:
-    """Under which it is written down: what it was called first."""
-    return NAMED_FIRST.get(kind.__name__, kind.__name__)
 
 
 def kinds(family: Family) -> dict[str, tuple[type[Struct], Any]]:
@@ -374,7 +426,7 @@ def kinds(family: Family) -> dict[str, tuple[type[Struct], Any]]:
     each = [(kind, union) for union in family.unions for kind in get_args(union)]
     each += [(kind, kind) for kind in family.structs]
     for kind, reader in each:
-        name = name_of(kind)
+        name = recorded_name(kind)
         assert name not in found, f"two kinds are called {name}: use two families"
         found[name] = (kind, reader)
     return found
@@ -401,8 +453,8 @@ def _add_features() -> None:
     """What features send or keep and no family above has goes into one that is called as the feature."""
     known = reached()
     for feature in features():
-        made = [kind for module in ("state", "questions") for kind in feature.made(module, Struct)]
-        made += [table._kind for table in feature.made("state", Table)]
+        made = [kind for module in ("state", "queries") for kind in feature.find_definitions(module, Struct)]
+        made += [table._kind for table in feature.find_definitions("state", Table)]
         new = [
             kind
             for kind in dict.fromkeys(made)
@@ -413,8 +465,8 @@ def _add_features() -> None:
             and f"{kind.__module__}.{kind.__name__}" not in ELSEWHERE
         ]
         if new:
-            family = FAMILIES.get(feature.name, Family(()))
-            FAMILIES[feature.name] = Family(family.unions, (*family.structs, *new))
+            family = FAMILIES.get(feature.stable_id, Family(()))
+            FAMILIES[feature.stable_id] = Family(family.unions, (*family.structs, *new))
 
 
 _add_features()
@@ -479,8 +531,8 @@ def _value(info: Any, name: str, depth: int) -> Any:
 def told(value: Any) -> Any:
     """A decoded value by the names of its fields, in JSON's types."""
     if isinstance(value, Struct):
-        names = type(value).__struct_fields__
-        return {name: told(getattr(value, name)) for name in names}
+        keys = value.__struct_encode_fields__
+        return {key: told(item) for key, item in zip(keys, msgspec.structs.astuple(value), strict=True)}
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, bytes | bytearray):
@@ -561,7 +613,9 @@ def _machine() -> Machine:
     machine.do(
         commands.CreateToken(hash, "any", 5000.0, 2, "a note"),
         commands.MemberUp("n1", "a:1", "a:2", "voter", "0.1.0", 2, None, {"zone": "a"}, 1),
-        commands.Admit(hash, members.Member("n2", "b:1", "b:2", "worker", "0.1.0", 2, ["gpu"], {}, key=b"k")),
+        commands.AdmitMember(
+            hash, members.ClusterMember("n2", "b:1", "b:2", "worker", "0.1.0", 2, ["gpu"], {}, key=b"k")
+        ),
         commands.RegisterWorkflow("w", plan.hash, "a name", ""),
         commands.SetNamedClient("sink", b"{}"),
     )
@@ -604,12 +658,12 @@ def read_live(directory: Path, data: bytes) -> Any:
 
 def make_backup(directory: Path) -> bytes:
     """A backup with a frame in each section."""
-    encoder = Encoder()
-    head = sample(Header)
+    encoder = BackupEncoder()
+    head = sample(BackupHeader)
     parts = [encoder.head(head)]
     for section, table, rows in (
-        (Section.LIVE, "level", [(1, 1)]),
-        (Section.HISTORY, "plans", [(b"h", b"c")]),
+        (BackupSection.LIVE, "level", [(1, 1)]),
+        (BackupSection.HISTORY, "plans", [(b"h", b"c")]),
     ):
         parts += encoder.frame(section, table, encode_frame(table, rows), len(rows))
     return b"".join([*parts, *encoder.end()])
@@ -617,20 +671,23 @@ def make_backup(directory: Path) -> bytes:
 
 def read_backup(directory: Path, data: bytes) -> Any:
     """Its head and its frames."""
-    decoder = Decoder(io.BytesIO(data), "a backup")
+    decoder = BackupDecoder(io.BytesIO(data), "a backup")
     return [told(decoder.header), told(list(decoder.frames()))]
 
 
 def make_key_file(directory: Path) -> bytes:
     """The key file of a backup."""
-    encoder = Encoder()
-    head, frame = encoder.head(sample(Header), KEYS), encode_frame("key_rows", [(b"id", b"row")])
-    return b"".join([head, *encoder.frame(Section.LIVE, "key_rows", frame, 1), *encoder.end()])
+    encoder = BackupEncoder()
+    head, frame = (
+        encoder.head(sample(BackupHeader), KEY_FILE_MAGIC),
+        encode_frame("key_rows", [(b"id", b"row")]),
+    )
+    return b"".join([head, *encoder.frame(BackupSection.LIVE, "key_rows", frame, 1), *encoder.end()])
 
 
 def read_key_file(directory: Path, data: bytes) -> Any:
     """Its head and its frames."""
-    decoder = Decoder(io.BytesIO(data), "a key file", KEYS)
+    decoder = BackupDecoder(io.BytesIO(data), "a key file", KEY_FILE_MAGIC)
     return [told(decoder.header), told(list(decoder.frames()))]
 
 
@@ -642,7 +699,7 @@ def make_catalogue_index(directory: Path) -> bytes:
     """catalogue.json, which people sign."""
     files = {path: sha256(content).hexdigest() for path, content in _template_files().items()}
     expires = datetime(2027, 1, 31, 12, tzinfo=UTC)
-    return index.written(index.Index(name="flows", number=7, expires=expires, files=files))
+    return index.encode_index(index.CatalogueIndex(name="flows", number=7, expires=expires, files=files))
 
 
 def read_catalogue_index(directory: Path, data: bytes) -> Any:
@@ -653,12 +710,12 @@ def read_catalogue_index(directory: Path, data: bytes) -> Any:
 
 def make_catalogue(directory: Path) -> bytes:
     """What the payloads of a catalogue hold: its contents, and the pieces with its files."""
-    return encode(packed.pack(_template_files()))
+    return encode(packed.pack_catalogue(_template_files()))
 
 
 def read_catalogue(directory: Path, data: bytes) -> Any:
     """The card and the files of its template, and the hash of these, which workflows remember."""
-    contents, pieces = msgspec.msgpack.decode(data, type=tuple[packed.Contents, list[bytes]])
+    contents, pieces = msgspec.msgpack.decode(data, type=tuple[packed.CatalogueContents, list[bytes]])
     [entry] = contents.entries
     files = entry.files_in(pieces[entry.piece])
     return [entry.card_object(), told(files), read_template(entry.name, files).hash]
@@ -666,15 +723,15 @@ def read_catalogue(directory: Path, data: bytes) -> Any:
 
 def make_template_origin(directory: Path) -> bytes:
     """A workflow with `_template`."""
-    made = origin.made_from("team", template_of(greeting()), {"word": "Hi"}, "hello")
+    made = origin.instantiate_template("team", template_of(greeting()), {"word": "Hi"}, "hello")
     return json.dumps(made.workflow).encode()
 
 
 def read_template_origin(directory: Path, data: bytes) -> Any:
     """What it is made from, and the template of then with the answers."""
-    found = origin.origin_of(data)
+    found = origin.read_template_origin(data)
     assert found is not None
-    return [told(found), *filled(origin.template_then(found), found.answers)]
+    return [told(found), *fill_template(origin.base_template(found), found.answers)]
 
 
 FILES: Final[dict[str, tuple[Callable[[Path], bytes], Callable[[Path, bytes], Any]]]] = {

@@ -7,15 +7,15 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any
 
-from node.cluster.engine_server import EngineServer
-from node.cluster.forward import ClusterEngine
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.payloads.engine import PayloadEngine
+from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.forwarding import ClusterEngine
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Accepted, Effects
+from node.coordinator.state.effects import Effects, StartAccepted
 from node.errors import OutcomeUnknown, Unavailable
-from node.features import questions
+from node.features import leader_request_types
 from node.identity.node_roles import NodeRole
 
 Handler = Callable[[str, bytes], Coroutine[Any, Any, bytes]]
@@ -175,7 +175,7 @@ class Begun:
 
         def applied(batch: c.Batch, fx: Effects) -> None:
             for answer in fx.answers:
-                if type(answer) is Accepted and not answer.deduplicated:
+                if type(answer) is StartAccepted and not answer.deduplicated:
                     self._batches.setdefault(answer.id, set()).add((batch.token, batch.now))
             apply_further(batch, fx)
 
@@ -193,6 +193,6 @@ def engine_of(coordinator: Coordinator, **edge: Any) -> ClusterEngine:
     watch = LeaderWatch()
     watch.set("n1", 1)
     calls = Wires().node("n1")
-    EngineServer(calls, coordinator, watch, node_id="n1", questions=questions())
+    EngineServer(calls, coordinator, watch, node_id="n1", request_types=leader_request_types())
     make: type[ClusterEngine] = PayloadEngine if edge else ClusterEngine
     return make(node_id="n1", local=coordinator, calls=calls, watch=watch, **edge)

@@ -23,19 +23,19 @@ from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
 from node.coordinator.settings import Settings as CoordinatorSettings
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.features import schema
-from node.worker.outside_errors import error_result
+from node.language import codec
+from node.language.loading.loader import load
+from node.language.messages import StepError, Task
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import HttpClient, Services, Settings, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.values import from_json, to_json
+from node.worker.task_errors import error_result
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Rig, raise_level
-from workflow import codec
-from workflow.execute import run_segment
-from workflow.messages import StepError, Task
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import HttpClient, Services, Settings, StepType
-from workflow.steps.registry import LEVEL1
-from workflow.values import from_json, to_json
 
 
 class Level2:

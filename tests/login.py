@@ -10,12 +10,12 @@ from typing import Any
 
 import aiohttp
 
-from thaiyyal.credentials import local_access
+from thaiyyal._transport.credentials import find_local_access
 
 
 def headers(address: str) -> dict[str, str]:
     """What a node of this machine wants to see; nothing for an address where no node has written any."""
-    access = local_access(address)
+    access = find_local_access(address)
     return {} if access is None else {"Authorization": f"Bearer {access.token}"}
 
 

@@ -14,15 +14,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from typing import Any
 
+from node.authorization.step_evaluator import StepPrincipal
 from node.event_loop import EventLoop
-from node.rights.steps import StepName
-from node.worker.connections.inner import mark_of
-from node.worker.connections.passage import Passage
-from node.worker.door import Door, Use, Visit, reason_of
+from node.language.steps.base import Settings
+from node.worker.broker.access_broker import AccessBroker, AccessEvent, AccessSession, refusal_reason
+from node.worker.connections.egress_proxy import EgressProxy
+from node.worker.connections.virtual_addresses import source_tag_for
 from node.worker.messages import SegmentKind, TaskFrame
 from node.worker.settings import WorkerSettings
 from tests.waiting import DEADLINE_S
-from workflow.steps.base import Settings
 
 SERVER = "127.0.0.2"
 NAMED, ALSO_NAMED = "127.0.0.3", "127.0.0.6"  # have listeners of the passage, for rules that name an address
@@ -75,14 +75,14 @@ class DoorRig:
 
     def __init__(self, rules: str) -> None:
         self.rules = Rules(rules)
-        self.door = Door(self.rules)
-        self.uses: list[Use] = []
+        self.door = AccessBroker(self.rules)
+        self.uses: list[AccessEvent] = []
         self.failures: list[str] = []
         self.door.listen(self.uses.append)
         self.door.listen_for_failures(lambda _visit, _step, text: self.failures.append(text))
         self.names: dict[str, list[str]] = {}
         self.looked_up: list[str] = []
-        self.visits: list[Visit] = []
+        self.visits: list[AccessSession] = []
         self._count = 0
 
     async def lookup(self, host: str, port: int) -> list[str]:
@@ -91,26 +91,30 @@ class DoorRig:
             return found
         raise socket.gaierror(socket.EAI_NONAME, "unknown")
 
-    def visit(self, *steps: str, http_step: str = "") -> Visit:
+    def visit(self, *steps: str, http_step: str = "") -> AccessSession:
         self._count += 1
         kind = SegmentKind(True, "", "", 1, 2, python_steps=steps, http_step=http_step)
-        visit = Visit(TaskFrame(None, workflow="refund"), (f"e{self._count}", 0, (), 1), kind)  # type: ignore[arg-type]
+        visit = AccessSession(TaskFrame(None, workflow="refund"), (f"e{self._count}", 0, (), 1), kind)  # type: ignore[arg-type]
         self.visits.append(visit)
         return visit
 
-    def end(self, visit: Visit) -> None:
+    def end(self, visit: AccessSession) -> None:
         self.visits.remove(visit)
         visit.end()
 
     @property
     def refusals(self) -> list[str]:
-        return [f"{use.thing}: {reason_of(use.verdict)}" for use in self.uses if use.verdict.answer != "yes"]
+        return [
+            f"{use.resource}: {refusal_reason(use.verdict)}"
+            for use in self.uses
+            if use.verdict.answer != "yes"
+        ]
 
 
 class PassageRig(DoorRig):
     """With a passage, and a server whose connections the test takes one by one."""
 
-    passage: Passage
+    passage: EgressProxy
     port: int
     resolver: tuple[str, int]
     server: asyncio.Server
@@ -133,17 +137,17 @@ class PassageRig(DoorRig):
         await asyncio.sleep(0)
         return socket.inet_ntoa(reply[-4:]) if reply[3] & 15 == 0 else None
 
-    async def connect(self, host: str, marked: tuple[Visit, str] | None = None) -> Streams:
+    async def connect(self, host: str, marked: tuple[AccessSession, str] | None = None) -> Streams:
         """As a step does. One that is refused shows when it is read."""
         address = host if host[0].isdigit() else await self.resolve(host)
         assert address is not None, self.refusals
-        source = marked and (mark_of(marked[0].key, marked[1]), 0)
+        source = marked and (source_tag_for(marked[0].key, marked[1]), 0)
         made = socket.create_connection((address, self.port), source_address=source)
         reader, writer = await asyncio.open_connection(sock=made)
         self.writers.append(writer)
         return reader, writer
 
-    async def is_reset(self, host: str, marked: tuple[Visit, str] | None = None) -> bool:
+    async def is_reset(self, host: str, marked: tuple[AccessSession, str] | None = None) -> bool:
         """Else it has reached the server."""
         reader, _ = await self.connect(host, marked)
         reading, arriving = asyncio.ensure_future(reader.read(1)), asyncio.ensure_future(self.arrived.get())
@@ -163,19 +167,21 @@ async def passage(rules: str, language: Settings = LOCAL, **settings: Any) -> As
     rig.server = await asyncio.start_server(rig.take, SERVER, 0, backlog=512)
     rig.port = rig.server.sockets[0].getsockname()[1]
     rig.rules.text = rules.replace("PORT", str(rig.port))
-    judge = rig.door.judge("default")
+    judge = rig.door.policy_evaluator("default")
     assert judge is not None
     resolver = socket.socket(type=socket.SOCK_DGRAM)
     resolver.bind(("127.0.0.1", 0))
     rig.resolver = resolver.getsockname()
     inner = [NAMED, ALSO_NAMED, "127.64.0.1", "127.64.0.2", "127.64.0.3"]
-    rig.passage = Passage(
-        door=rig.door,
+    rig.passage = EgressProxy(
+        access_broker=rig.door,
         settings=WorkerSettings(language=language, **settings),
-        rights=judge.rights([StepName("default", "refund", step) for step in ("pay", "prepare")]),
+        rights=judge.permissions_for(
+            [StepPrincipal("default", "refund", step) for step in ("pay", "prepare")]
+        ),
         resolver=resolver,
         listeners=[socket.create_server((address, rig.port), backlog=512) for address in inner],
-        visits=lambda: rig.visits,
+        sessions=lambda: rig.visits,
         lookup=rig.lookup,
     )
     try:

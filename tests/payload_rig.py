@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-from node.cluster.asking import Asker
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.payloads.service import PayloadService, PayloadSettings
+from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
 from node.features import schema
@@ -65,7 +65,7 @@ class PayloadNode:
             node_id=self.name,
             directory=self.directory / "payloads",
             calls=calls,
-            asker=Asker(calls, self.watch),
+            leader_client=LeaderClient(calls, self.watch),
             coordinator=self.coordinator,
             voters=lambda: frozenset(self.raft.status().voters) if self.raft is not None else frozenset(),
             settings=settings,

@@ -11,20 +11,21 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from node.cluster import autopilot, leading, spreading
-from node.cluster.autopilot import (
+from node.cluster.membership import autopilot
+from node.cluster.membership.autopilot import (
     Action,
+    AutopilotDecision,
+    AutopilotMemory,
     AutopilotSettings,
-    ClusterNow,
-    Decision,
+    ClusterObservation,
     HandOver,
     Learn,
-    Memory,
     Promote,
     Remove,
-    Seat,
+    VoterCandidate,
 )
-from node.cluster.survival import Vote, fatal_regions
+from node.cluster.regions import leader_placement, region_autopilot
+from node.cluster.regions.survival import RegionVote, fatal_regions
 from raft.errors import MembershipRefused
 from raft.storage_api import Config
 from tests.sim.raft.lab import Lab
@@ -78,11 +79,11 @@ class World:
         self.actions: list[Action] = []
         self.before_action: Callable[[Action], object] = lambda action: None
         self.after_action: Callable[[Action], object] = lambda action: None
-        self.decision, self.plans = Decision(None, ""), ()
+        self.decision, self.plans = AutopilotDecision(None, ""), ()
         self.forget()
 
     def forget(self) -> None:
-        self.memory, self.waits = Memory(), spreading.Waits()
+        self.memory, self.waits = AutopilotMemory(), region_autopilot.PlacementTimers()
 
     # ---- what is so
 
@@ -99,7 +100,9 @@ class World:
 
     def fatal(self, voters: Iterable[str] | None = None) -> set[str]:
         names = self.voters if voters is None else voters
-        return set(fatal_regions(Vote(self.region(n), n not in self.dead, is_witness(n)) for n in names))
+        return set(
+            fatal_regions(RegionVote(self.region(n), n not in self.dead, is_witness(n)) for n in names)
+        )
 
     def changes(self) -> list[str]:
         """Such as `+a3`, `-a2`, and `>a1` for a leader."""
@@ -112,10 +115,10 @@ class World:
     def commit_index(self) -> int:
         return 1
 
-    def now(self) -> ClusterNow:
+    def now(self) -> ClusterObservation:
         assert self.leader is not None
         seats = tuple(
-            Seat(
+            VoterCandidate(
                 id=name,
                 vote="voter" if name in self.voters else "learner" if name in self.learners else "none",
                 member=name in self.members,
@@ -132,9 +135,9 @@ class World:
             )
             for name in sorted(self.members | self.voters | self.learners)
         )
-        return ClusterNow(leader_id=self.leader, commit_index=self.commit_index(), seats=seats)
+        return ClusterObservation(leader_id=self.leader, commit_index=self.commit_index(), seats=seats)
 
-    def regions_now(self) -> leading.RegionsNow:
+    def regions_now(self) -> leader_placement.RegionObservation:
         living = {self.region(name) for name in self.members - self.dead}
         places, slow = self.places_ms, self.slow_ms
         trips = {
@@ -144,7 +147,7 @@ class World:
             }
             for one in living
         }
-        return leading.RegionsNow(
+        return leader_placement.RegionObservation(
             home=self.home, drained=frozenset(self.drained), drill=self.drill, round_trips_s=trips
         )
 
@@ -172,15 +175,15 @@ class World:
         now, regions = self.now(), self.regions_now()
         self.memory = autopilot.observe(now, self.memory, self.at, self.settings)
         if is_witness(self.leader):
-            heirs = leading.heirs_of_witness(now, regions, self.commit_index())
-            self.decision = Decision(HandOver(heirs[0]) if heirs else None, "")
-        elif self.knows_regions and leading.has_regions(now):
-            steered = spreading.decide(now, regions, self.memory, self.waits, self.at, self.settings)
+            heirs = leader_placement.successors_of_witness(now, regions, self.commit_index())
+            self.decision = AutopilotDecision(HandOver(heirs[0]) if heirs else None, "")
+        elif self.knows_regions and leader_placement.has_regions(now):
+            steered = region_autopilot.decide(now, regions, self.memory, self.waits, self.at, self.settings)
             self.decision, self.waits, self.plans = steered
         else:
             self.decision = autopilot.decide(now, self.memory, self.at, self.settings)
             if len(self.voters) == 1:
-                self.waits = spreading.Waits(alone_at=self.at)
+                self.waits = region_autopilot.PlacementTimers(alone_at=self.at)
         action = self.decision.action
         if action is None:
             return False
@@ -201,7 +204,7 @@ class World:
                     assert name not in self.voters | self.learners
                     self.configure(voters, learners | {name})
         except MembershipRefused:
-            self.memory = autopilot.failed(self.memory, action, self.at)
+            self.memory = autopilot.record_failure(self.memory, action, self.at)
             return False
         self.actions.append(action)
         self.after_action(action)

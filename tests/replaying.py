@@ -4,22 +4,24 @@ from collections import defaultdict
 
 import msgspec
 
-from node.coordinator.replay.jobs import answer_of
-from node.coordinator.replay.source import Source
+from node.coordinator.replay.jobs import job_result_type
+from node.coordinator.replay.source import RecordingSource
 from node.coordinator.replay.timeline import Timeline
-from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import NotFound
-from workflow import codec
-from workflow.payload import load
-from workflow.plan import compile_plan
+from node.language import codec
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
 
 
 def timeline_of(x, definition, moved):
     """`moved`: as `Effects.moves` has them, of any executions."""
     parts = parts_of([each for each in moved if each[0] == x.recording])
-    timeline = Timeline(Source(encode_execution(x), encode(definition.plan), definition.payload, parts))
+    timeline = Timeline(
+        RecordingSource(encode_execution(x), encode(definition.plan), definition.payload, parts)
+    )
     while not timeline.advance(1000):
         pass
     return timeline
@@ -97,7 +99,9 @@ class WitnessReading:
     def ask(self, job):
         """Job and answer are encoded on their way, as between a node and its process."""
         job = msgspec.msgpack.decode(msgspec.msgpack.encode(job), type=type(job))
-        return msgspec.msgpack.decode(msgspec.msgpack.encode(job.answer(self)), type=answer_of(type(job)))
+        return msgspec.msgpack.decode(
+            msgspec.msgpack.encode(job.execute(self)), type=job_result_type(type(job))
+        )
 
     def timeline(self, id):
         if not any(x.id == id for x, _ in self.witness.latest.values()):
@@ -107,11 +111,11 @@ class WitnessReading:
     def plan(self, payload):
         return compile_plan(load(payload, for_others=True), None)
 
-    def opened(self, encoded):
+    def decrypt(self, encoded):
         return codec.decode(encoded)
 
-    def opened_text(self, text):
+    def decrypt_text(self, text):
         return text
 
-    def sealed(self, value):
+    def encrypt(self, value):
         return codec.encode(value)

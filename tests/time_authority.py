@@ -24,9 +24,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from node.features.audit import der
-from node.features.audit.der import FIELD, OCTETS, SEQUENCE, SET, encode
-from node.features.audit.stamp_format import SHA256, SIGNED_DATA, STAMP_CONTENT, imprint_of
+from node.features.audit.log.timestamps import der
+from node.features.audit.log.timestamps.der import FIELD, OCTETS, SEQUENCE, SET, encode
+from node.features.audit.log.timestamps.rfc3161 import SHA256, SIGNED_DATA, STAMP_CONTENT, encode_imprint
 
 Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 ALWAYS = (datetime(2001, 1, 1, tzinfo=UTC), datetime(2101, 1, 1, tzinfo=UTC))
@@ -143,7 +143,7 @@ class TimeAuthority:
             SEQUENCE,
             der.integer(1),
             der.oid(_POLICY),
-            imprint_of(digest),
+            encode_imprint(digest),
             der.integer(at_ms),
             encode(der.TIME, time.rstrip("0").rstrip(".").encode() + b"Z"),
             b"" if nonce is None else der.integer(nonce),

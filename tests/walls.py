@@ -10,16 +10,16 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.worker.door import Door
+from node.language import codec
+from node.worker.broker.access_broker import AccessBroker
 from node.worker.messages import TaskFrame, TaskKey
+from node.worker.sandbox.builder import SandboxBuilder
 from node.worker.settings import WorkerSettings
-from node.worker.walls.wall import Wall
 from tests.process.worker_pool import PoolUnderTest
-from workflow import codec
 
 STEPS = "tests.process.wall_steps"
 WALLED = 'permit (principal, action == Action::"connect", resource == Host::"example.org:443");\n'
-WHY_NO_WALLS = asyncio.run(Wall(WorkerSettings()).measure())
+WHY_NO_WALLS = asyncio.run(SandboxBuilder(WorkerSettings()).probe())
 needs_walls = pytest.mark.skipif(bool(WHY_NO_WALLS), reason=f"no walls: {WHY_NO_WALLS}")
 
 
@@ -28,7 +28,7 @@ class WalledPool(PoolUnderTest):
 
     def __init__(self, **options: Any) -> None:
         self.rules = WALLED
-        self.door = Door(self)
+        self.door = AccessBroker(self)
         super().__init__(door=self.door, **{"load": (STEPS,), "walled_reserve": 0, **options})
 
     def rule_texts(self, tenant: str) -> tuple[str, ...]:
@@ -55,7 +55,7 @@ class WalledPool(PoolUnderTest):
 async def walled_pool(**options: Any) -> AsyncIterator[WalledPool]:
     under_test = WalledPool(**options)
     try:
-        await asyncio.gather(under_test.pool.start(), under_test.pool.walls.measure())
+        await asyncio.gather(under_test.pool.start(), under_test.pool.sandboxes.probe())
         yield under_test
     finally:
         await under_test.pool.close()

@@ -7,8 +7,11 @@ what step packages use besides: connections and triggers.
 
 from __future__ import annotations
 
+import sys
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from thaiyyal import _aliases
 from thaiyyal.contract.connections import Connection, ConnectionFailed
 from thaiyyal.contract.fields import Code, Secret
 from thaiyyal.contract.triggers import Event, Progress, TriggerContext, trigger
@@ -61,7 +64,7 @@ __all__ = [
     "trigger",
 ]
 
-_OF_THE_CLIENT = {
+_LAZY_CLIENT_NAMES = {
     "ApiError",
     "Client",
     "ExecutionFailed",
@@ -77,11 +80,15 @@ _OF_THE_CLIENT = {
     "WhenHeld",
 }
 
+sys.meta_path.append(_aliases.AliasImporter())
+
 
 def __getattr__(name: str) -> Any:
     """The client is imported when it is first used: a runner that only loads step types does without aiohttp."""
-    if name in _OF_THE_CLIENT:
+    if name in _LAZY_CLIENT_NAMES:
         from thaiyyal import client
 
         return getattr(client, name)
+    if name in _aliases.MOVED:
+        return import_module(f"thaiyyal.{name}")
     raise AttributeError(f"module 'thaiyyal' has no attribute {name!r}")

@@ -49,8 +49,28 @@ from urllib.parse import quote
 
 import aiohttp
 
-from thaiyyal import forks
-from thaiyyal.answers import (
+from thaiyyal._aliases import RENAMED
+from thaiyyal._transport.connection import DEFAULT_ADDRESS, ClusterConnection, RetrySettings, StreamFailures
+from thaiyyal._transport.payloads import fetch_references, upload_if_large, upload_large_fields
+from thaiyyal.api.access.signing import signed_fields
+from thaiyyal.api.approvals.change_requests import AnswerLost, ChangeRequestWaiter, NotDone, WhenHeld
+from thaiyyal.api.executions import forks
+from thaiyyal.api.executions.forks import ForkFrom, ForkOptions, ForkPreview
+from thaiyyal.api.executions.starts import (
+    WAITING_CLIENTS_LIMIT,
+    Payload,
+    Start,
+    StartBatch,
+    new_idempotency_key,
+    parse_payload,
+    start_body,
+)
+from thaiyyal.api.executions.step_logs import StepLine, StepLines, parse_step_line, parse_step_lines
+from thaiyyal.api.graphql.calls import GraphQLAnswer, GraphQLCalls, GraphQLError
+from thaiyyal.api.workflows.names import VersionPin
+from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.files import File
+from thaiyyal.models import (
     TERMINAL,
     Event,
     Execution,
@@ -64,59 +84,47 @@ from thaiyyal.answers import (
     Usage,
     WaitTimeout,
     Workflow,
-    event_of,
-    execution_of,
-    known,
-    workflow_of,
+    parse_dataclass,
+    parse_event,
+    parse_execution,
+    parse_workflow,
 )
-from thaiyyal.connection import DEFAULT_ADDRESS, Connection, Losses, RetrySettings
-from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
-from thaiyyal.files import File
-from thaiyyal.forks import Forecast, ForkFrom, ForkOptions
-from thaiyyal.graphql import GraphQLAnswer, GraphQLCalls, GraphQLError
-from thaiyyal.held import AnswerLost, HeldCalls, NotDone, WhenHeld
-from thaiyyal.logs import StepLine, StepLines, line_of, lines_of
-from thaiyyal.names import Pin
-from thaiyyal.signing import signed_fields
-from thaiyyal.starts import (
-    WITHOUT_WAITING,
-    Batch,
-    Payload,
-    Start,
-    new_idempotency_key,
-    payload_of,
-    start_body,
-)
-from thaiyyal.uploads import fetched, fields_ahead, sent_ahead
 
 if TYPE_CHECKING:
-    from thaiyyal.access import AccessCalls, SyncAccess
-    from thaiyyal.analytics import Analytics, SyncAnalytics
-    from thaiyyal.audit import AuditCalls, SyncAudit
-    from thaiyyal.breakpoints import BreakpointCalls, SyncBreakpoints
-    from thaiyyal.catalogues import CatalogueCalls, SyncCatalogues
-    from thaiyyal.cluster import ClusterCalls, SyncCluster
-    from thaiyyal.compliance import ComplianceCalls, SyncCompliance
-    from thaiyyal.connections import ConnectionCalls, SyncConnections
-    from thaiyyal.cost import Cost, SyncCost
-    from thaiyyal.decisions import DecisionCalls, SyncDecisions
-    from thaiyyal.drafts import DraftCalls, SyncDrafts
-    from thaiyyal.erasure import ErasureCalls, SyncErasure
-    from thaiyyal.letters import LetterCalls, SyncLetters
-    from thaiyyal.logins import LoginCalls, SyncLogins
-    from thaiyyal.marks import MarkCalls, SyncMarks
-    from thaiyyal.migrations import MigrationCalls, SyncMigrations
-    from thaiyyal.moments import Evaluation, Moment, MomentCalls, Origin, Seq, Where
-    from thaiyyal.optimizing import Optimizing, SyncOptimizing
-    from thaiyyal.packages import PackageCalls, SyncPackages
-    from thaiyyal.pending import PendingRequest
-    from thaiyyal.people import PeopleCalls, SyncPeople
-    from thaiyyal.regions import RegionCalls, SyncRegions
-    from thaiyyal.releases import ReleaseCalls, SyncReleases
-    from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
-    from thaiyyal.templates import SyncTemplates, TemplateCalls
-    from thaiyyal.trials import SyncTrials, TrialCalls
-    from thaiyyal.values import SyncValues, ValueCalls
+    from thaiyyal._transport.pending import PendingRequest
+    from thaiyyal.api.access.control import AccessCalls, SyncAccess
+    from thaiyyal.api.access.sso import LoginCalls, SyncLogins
+    from thaiyyal.api.analytics.queries import Analytics, SyncAnalytics
+    from thaiyyal.api.approvals.decisions import DecisionCalls, SyncDecisions
+    from thaiyyal.api.audit.compliance import ComplianceCalls, SyncCompliance
+    from thaiyyal.api.audit.log import AuditCalls, SyncAudit
+    from thaiyyal.api.cluster import ClusterCalls, SyncCluster
+    from thaiyyal.api.cost import Cost, SyncCost
+    from thaiyyal.api.dead_letters import DeadLetterCalls, SyncDeadLetters
+    from thaiyyal.api.debugging.breakpoints import BreakpointCalls, SyncBreakpoints
+    from thaiyyal.api.debugging.time_travel import (
+        Evaluation,
+        EvaluationScope,
+        ExecutionSnapshot,
+        Seq,
+        TimeTravelCalls,
+        ValueLineage,
+    )
+    from thaiyyal.api.editor.drafts import DraftCalls, SyncDrafts
+    from thaiyyal.api.editor.test_runs import SyncTestRuns, TestRunCalls
+    from thaiyyal.api.integrations.connections import ConnectionCalls, SyncConnections
+    from thaiyyal.api.integrations.packages import PackageCalls, SyncPackages
+    from thaiyyal.api.kv import SyncValues, ValueCalls
+    from thaiyyal.api.optimizer import OptimizerCalls, SyncOptimizer
+    from thaiyyal.api.privacy.classification import ClassificationCalls, SyncClassification
+    from thaiyyal.api.privacy.erasure import ErasureCalls, SyncErasure
+    from thaiyyal.api.privacy.subject_requests import SubjectRequestCalls, SyncSubjectRequests
+    from thaiyyal.api.regions import RegionCalls, SyncRegions
+    from thaiyyal.api.templates.calls import SyncTemplates, TemplateCalls
+    from thaiyyal.api.templates.catalogues import CatalogueCalls, SyncCatalogues
+    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
+    from thaiyyal.api.workflows.migrations import MigrationCalls, SyncMigrations
+    from thaiyyal.api.workflows.releases import ReleaseCalls, SyncReleases
 
 __all__ = [
     "DEFAULT_ADDRESS",
@@ -128,6 +136,7 @@ __all__ = [
     "Client",
     "ClientError",
     "ClusterCalls",
+    "DeadLetterCalls",
     "Event",
     "Execution",
     "ExecutionError",
@@ -136,7 +145,6 @@ __all__ = [
     "ExpectedTime",
     "GraphQLAnswer",
     "GraphQLError",
-    "LetterCalls",
     "NotDone",
     "NotRecorded",
     "Page",
@@ -148,7 +156,7 @@ __all__ = [
     "SyncAudit",
     "SyncClient",
     "SyncCluster",
-    "SyncLetters",
+    "SyncDeadLetters",
     "SyncValues",
     "Unreachable",
     "Untrusted",
@@ -164,14 +172,19 @@ __all__ = [
 # One request waits at most so long for an execution; longer waits are several requests.
 _wait_slice_s: Final = 30.0
 T = TypeVar("T")
-_lazy_names: Final = dict.fromkeys(("Evaluation", "Moment", "Origin", "Seq", "Where"), "moments")
+_lazy_names: Final = dict.fromkeys(
+    ("Evaluation", "ExecutionSnapshot", "ValueLineage", "Seq", "EvaluationScope"), "debugging.time_travel"
+)
 """Maps each name that is imported on first use to its module. Declaring a sub-API adds its class."""
 
 
 def _load(name: str) -> Any:
+    name = RENAMED["client"].get(name, name)
+    if name in globals():
+        return globals()[name]
     if name not in _lazy_names:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"thaiyyal.{_lazy_names[name]}"), name)
+    return getattr(import_module(f"thaiyyal.api.{_lazy_names[name]}"), name)
 
 
 if not TYPE_CHECKING:  # Type checkers would otherwise accept any name in this module.
@@ -196,33 +209,33 @@ def _sync_api(module: str, name: str, wrapped: str) -> cached_property[Any]:
 class Client:
     """Owns a connection pool; use it as `async with`, or call `close()`."""
 
-    _moments: cached_property[MomentCalls] = _api("moments", "MomentCalls")
+    _time_travel: cached_property[TimeTravelCalls] = _api("debugging.time_travel", "TimeTravelCalls")
     cluster: cached_property[ClusterCalls] = _api("cluster", "ClusterCalls")
     regions: cached_property[RegionCalls] = _api("regions", "RegionCalls")
-    access: cached_property[AccessCalls] = _api("access", "AccessCalls")
-    logins: cached_property[LoginCalls] = _api("logins", "LoginCalls")
-    decisions: cached_property[DecisionCalls] = _api("decisions", "DecisionCalls")
-    dead_letters: cached_property[LetterCalls] = _api("letters", "LetterCalls")
-    breakpoints: cached_property[BreakpointCalls] = _api("breakpoints", "BreakpointCalls")
-    values: cached_property[ValueCalls] = _api("values", "ValueCalls")
-    releases: cached_property[ReleaseCalls] = _api("releases", "ReleaseCalls")
-    migrations: cached_property[MigrationCalls] = _api("migrations", "MigrationCalls")
-    connections: cached_property[ConnectionCalls] = _api("connections", "ConnectionCalls")
-    packages: cached_property[PackageCalls] = _api("packages", "PackageCalls")
-    catalogues: cached_property[CatalogueCalls] = _api("catalogues", "CatalogueCalls")
-    drafts: cached_property[DraftCalls] = _api("drafts", "DraftCalls")
-    marks: cached_property[MarkCalls] = _api("marks", "MarkCalls")
-    people: cached_property[PeopleCalls] = _api("people", "PeopleCalls")
-    erasure: cached_property[ErasureCalls] = _api("erasure", "ErasureCalls")
-    trials: cached_property[TrialCalls] = _api("trials", "TrialCalls")
-    templates: cached_property[TemplateCalls] = _api("templates", "TemplateCalls")
-    schedules: cached_property[ScheduleCalls] = _api("schedules", "ScheduleCalls")
-    calendars: cached_property[CalendarCalls] = _api("schedules", "CalendarCalls")
-    audit: cached_property[AuditCalls] = _api("audit", "AuditCalls")
-    compliance: cached_property[ComplianceCalls] = _api("compliance", "ComplianceCalls")
-    analytics: cached_property[Analytics] = _api("analytics", "Analytics")
+    access: cached_property[AccessCalls] = _api("access.control", "AccessCalls")
+    logins: cached_property[LoginCalls] = _api("access.sso", "LoginCalls")
+    decisions: cached_property[DecisionCalls] = _api("approvals.decisions", "DecisionCalls")
+    dead_letters: cached_property[DeadLetterCalls] = _api("dead_letters", "DeadLetterCalls")
+    breakpoints: cached_property[BreakpointCalls] = _api("debugging.breakpoints", "BreakpointCalls")
+    values: cached_property[ValueCalls] = _api("kv", "ValueCalls")
+    releases: cached_property[ReleaseCalls] = _api("workflows.releases", "ReleaseCalls")
+    migrations: cached_property[MigrationCalls] = _api("workflows.migrations", "MigrationCalls")
+    connections: cached_property[ConnectionCalls] = _api("integrations.connections", "ConnectionCalls")
+    packages: cached_property[PackageCalls] = _api("integrations.packages", "PackageCalls")
+    catalogues: cached_property[CatalogueCalls] = _api("templates.catalogues", "CatalogueCalls")
+    drafts: cached_property[DraftCalls] = _api("editor.drafts", "DraftCalls")
+    marks: cached_property[ClassificationCalls] = _api("privacy.classification", "ClassificationCalls")
+    people: cached_property[SubjectRequestCalls] = _api("privacy.subject_requests", "SubjectRequestCalls")
+    erasure: cached_property[ErasureCalls] = _api("privacy.erasure", "ErasureCalls")
+    trials: cached_property[TestRunCalls] = _api("editor.test_runs", "TestRunCalls")
+    templates: cached_property[TemplateCalls] = _api("templates.calls", "TemplateCalls")
+    schedules: cached_property[ScheduleCalls] = _api("triggers.schedules", "ScheduleCalls")
+    calendars: cached_property[CalendarCalls] = _api("triggers.schedules", "CalendarCalls")
+    audit: cached_property[AuditCalls] = _api("audit.log", "AuditCalls")
+    compliance: cached_property[ComplianceCalls] = _api("audit.compliance", "ComplianceCalls")
+    analytics: cached_property[Analytics] = _api("analytics.queries", "Analytics")
     cost: cached_property[Cost] = _api("cost", "Cost")
-    optimizing: cached_property[Optimizing] = _api("optimizing", "Optimizing")
+    optimizing: cached_property[OptimizerCalls] = _api("optimizer", "OptimizerCalls")
 
     def __init__(
         self,
@@ -244,7 +257,7 @@ class Client:
         `why`: the reason for which it looks at marked data; it is recorded with each read.
         `consistency`: `strong` has the leader answer every read; else, with several regions, a near replica does.
         `masked`: responses have masks instead of personal data, so that no read of it is recorded."""
-        self._connection = Connection(
+        self._connection = ClusterConnection(
             addresses,
             token=token,
             tenant=tenant,
@@ -254,7 +267,7 @@ class Client:
             consistency=consistency,
             masked=masked,
         )
-        self._connection.after_hold = HeldCalls(self._connection, when_held or WhenHeld()).answer
+        self._connection.after_hold = ChangeRequestWaiter(self._connection, when_held or WhenHeld()).answer
         self._graphql = GraphQLCalls(self._connection)
 
     @property
@@ -291,7 +304,7 @@ class Client:
         workflow: Mapping[str, Any] | str | bytes | None = None,
         *,
         workflow_id: str | None = None,
-        version: Pin = None,
+        version: VersionPin = None,
         inputs: Mapping[str, Any] | None = None,
         priority: int | None = None,
         tags: Mapping[str, str] | None = None,
@@ -306,41 +319,41 @@ class Client:
         Durable when it returns. With `wait_s` it returns at the end of the execution or of the wait, also where a busy
         cluster takes only work that nobody waits for: then it is started so, and waited for.
         """
-        one = Start(
+        request = Start(
             workflow=workflow,
             workflow_id=workflow_id,
             version=version,
-            inputs=await fields_ahead(self._connection, inputs),
+            inputs=await upload_large_fields(self._connection, inputs),
             priority=priority,
             tags=tags,
             idempotency_key=idempotency_key or new_idempotency_key(),
         )
-        body, key = start_body(one), one.idempotency_key
+        body, key = start_body(request), request.idempotency_key
         if not wait_s:
-            return execution_of(await self._connection.call("POST", "/v1/executions", body=body, key=key))
+            return parse_execution(await self._connection.call("POST", "/v1/executions", body=body, key=key))
         until = time.monotonic() + wait_s
         first_s = min(wait_s, _wait_slice_s)
         try:
-            answer = await self._connection.call(
+            response = await self._connection.call(
                 "POST",
                 "/v1/executions",
                 body={**body, "wait_s": first_s},
                 answer_s=first_s,
                 key=key,
-                not_repeated=WITHOUT_WAITING,
+                not_repeated=WAITING_CLIENTS_LIMIT,
             )
         except ApiError as error:
-            if error.limit != WITHOUT_WAITING:
+            if error.limit != WAITING_CLIENTS_LIMIT:
                 raise
-            answer = await self._connection.call("POST", "/v1/executions", body=body, key=key)
-        execution = execution_of(answer)
+            response = await self._connection.call("POST", "/v1/executions", body=body, key=key)
+        execution = parse_execution(response)
         left_s = until - time.monotonic()
         if execution.is_terminal or left_s <= 0:
             return execution
         try:
             ended = await self.wait(execution.id, timeout_s=left_s)
-        except WaitTimeout as over:
-            ended = over.execution
+        except WaitTimeout as timeout:
+            ended = timeout.execution
         return replace(ended, deduplicated=execution.deduplicated)
 
     async def run(
@@ -352,10 +365,10 @@ class Client:
     ) -> Execution:
         """`start`, then `wait`. Raises ExecutionFailed unless it completed, WaitTimeout after `timeout_s`."""
         first_wait = _wait_slice_s if timeout_s is None else min(timeout_s, _wait_slice_s)
-        began = time.monotonic()
+        started = time.monotonic()
         execution = await self.start(workflow, wait_s=first_wait, **options)
         if not execution.is_terminal:
-            left = None if timeout_s is None else timeout_s - (time.monotonic() - began)
+            left = None if timeout_s is None else timeout_s - (time.monotonic() - started)
             execution = await self.wait(execution.id, timeout_s=left)
         if execution.status != "completed":
             raise ExecutionFailed(execution)
@@ -368,8 +381,8 @@ class Client:
         query = ({"steps": "1"} if steps else {}) | ({"inputs": "1"} if inputs else {})
         if wait_s > 0:
             query["wait_s"] = f"{min(wait_s, 300.0):.3f}"
-        path = f"/v1/executions/{_segment(execution_id)}"
-        return execution_of(await self._connection.call("GET", path, query=query, answer_s=wait_s))
+        path = f"/v1/executions/{_quote_segment(execution_id)}"
+        return parse_execution(await self._connection.call("GET", path, query=query, answer_s=wait_s))
 
     async def wait(self, execution_id: str, *, timeout_s: float | None = None) -> Execution:
         """The ended execution, whatever its end. Raises WaitTimeout."""
@@ -404,20 +417,25 @@ class Client:
                 query[name] = value
         if tag is not None:
             query["tag"] = f"{tag[0]}:{tag[1]}"
-        answer = await self._connection.call("GET", "/v1/executions", query=query)
-        return Page(tuple(known(ExecutionSummary, item) for item in answer["executions"]), answer["cursor"])
+        response = await self._connection.call("GET", "/v1/executions", query=query)
+        return Page(
+            tuple(parse_dataclass(ExecutionSummary, item) for item in response["executions"]),
+            response["cursor"],
+        )
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> Execution:
         """Returns when the cancellation is durable; the execution may still be `cancelling`."""
-        path = f"/v1/executions/{_segment(execution_id)}/cancel"
-        return execution_of(await self._connection.call("POST", path, body={"reason": reason}))
+        path = f"/v1/executions/{_quote_segment(execution_id)}/cancel"
+        return parse_execution(await self._connection.call("POST", path, body={"reason": reason}))
 
     async def why(self, execution_id: str) -> Mapping[str, Any]:
         """Why each of its steps does not go on, and what would change it: `{"text", "to_change", "reasons": […]}`.
 
         `writes` lists the in-doubt writes, and the writes that a retry would send with their idempotency keys.
         """
-        return _mapping(await self._connection.call("GET", f"/v1/executions/{_segment(execution_id)}/why"))
+        return _as_mapping(
+            await self._connection.call("GET", f"/v1/executions/{_quote_segment(execution_id)}/why")
+        )
 
     async def usage(
         self,
@@ -437,7 +455,7 @@ class Client:
         for name, value in (("since", since), ("until", until), ("workflow", workflow), ("tenant", tenant)):
             if value is not None:
                 query[name] = value
-        return _mapping(await self._connection.call("GET", "/v1/usage", query=query))
+        return _as_mapping(await self._connection.call("GET", "/v1/usage", query=query))
 
     async def queues(self) -> tuple[Mapping[str, Any], ...]:
         """Queues with something in them, paused ones, and those that workers name."""
@@ -450,19 +468,19 @@ class Client:
         query = {} if queue is None else {"queue": queue}
         if slots_per_worker is not None:
             query["slots_per_worker"] = str(slots_per_worker)
-        return _mapping(await self._connection.call("GET", "/v1/autoscale", query=query))
+        return _as_mapping(await self._connection.call("GET", "/v1/autoscale", query=query))
 
     async def autoscale_work(self) -> Mapping[str, Any]:
         """What runs and waits, by what it needs of a node, and what each node has: `{"needs": […], "nodes": […]}`."""
-        return _mapping(await self._connection.call("GET", "/v1/autoscale/work"))
+        return _as_mapping(await self._connection.call("GET", "/v1/autoscale/work"))
 
     async def pause_queue(
         self, queue: str, *, on: bool = True, reason: str = "", by: str = ""
     ) -> tuple[Mapping[str, Any], ...]:
         """Hand out nothing of a queue (`on=False`: do again); what runs goes on."""
-        path = f"/v1/queues/{_segment(queue)}/{'pause' if on else 'resume'}"
-        answer = await self._connection.call("POST", path, body={"reason": reason, "by": by}, repeatable=on)
-        return tuple(answer["queues"])
+        path = f"/v1/queues/{_quote_segment(queue)}/{'pause' if on else 'resume'}"
+        response = await self._connection.call("POST", path, body={"reason": reason, "by": by}, repeatable=on)
+        return tuple(response["queues"])
 
     async def secrets(self) -> tuple[Mapping[str, Any], ...]:
         """Names of the secrets that steps may read, since when, and the `place` of linked ones; never a value."""
@@ -470,23 +488,23 @@ class Client:
 
     async def set_secret(self, name: str, value: str) -> None:
         """Keep a secret, or replace it. Durable when it returns."""
-        await self._connection.call("PUT", f"/v1/secrets/{_segment(name)}", body={"value": value})
+        await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}", body={"value": value})
 
     async def link_secret(self, name: str, place: str) -> None:
         """Say where a secret lives, such as `vault:database/creds/refunds`; it replaces one of this name."""
-        await self._connection.call("PUT", f"/v1/secrets/{_segment(name)}/link", body={"place": place})
+        await self._connection.call("PUT", f"/v1/secrets/{_quote_segment(name)}/link", body={"place": place})
 
     async def unlink_secret(self, name: str) -> None:
         """Forget a link; never a secret that the cluster keeps."""
-        await self._connection.call("DELETE", f"/v1/secrets/{_segment(name)}/link")
+        await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}/link")
 
     async def delete_secret(self, name: str) -> None:
         """Forget a secret, kept or linked."""
-        await self._connection.call("DELETE", f"/v1/secrets/{_segment(name)}")
+        await self._connection.call("DELETE", f"/v1/secrets/{_quote_segment(name)}")
 
     async def blockers(self) -> Mapping[str, Any]:
         """List everything that rejects new executions or keeps work from starting: `{"blockers", "truncated"}`."""
-        return _mapping(await self._connection.call("GET", "/v1/blockers"))
+        return _as_mapping(await self._connection.call("GET", "/v1/blockers"))
 
     async def breakers(self) -> tuple[Mapping[str, Any], ...]:
         """Circuit breakers that are not closed, are forced, or have counted calls lately."""
@@ -497,24 +515,26 @@ class Client:
     ) -> tuple[Mapping[str, Any], ...]:
         """Keep a breaker `open` or `closed`; `auto`: it decides by itself again."""
         body = {"state": state, "reason": reason, "by": by}
-        answer = await self._connection.call("POST", f"/v1/breakers/{_segment(breaker_id)}/force", body=body)
-        return tuple(answer["breakers"])
+        response = await self._connection.call(
+            "POST", f"/v1/breakers/{_quote_segment(breaker_id)}/force", body=body
+        )
+        return tuple(response["breakers"])
 
     async def pause(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Hand out nothing more of it. What runs goes on; timers and signals are taken. Durable when it returns."""
-        return await self._operate(execution_id, "pause", reason=reason, by=by)
+        return await self._control_execution(execution_id, "pause", reason=reason, by=by)
 
     async def resume(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Go on with a paused execution."""
-        return await self._operate(execution_id, "resume", reason=reason, by=by)
+        return await self._control_execution(execution_id, "resume", reason=reason, by=by)
 
     async def terminate(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """End the execution and the children that it waits for now. Interrupted writes are recorded as in doubt."""
-        return await self._operate(execution_id, "terminate", reason=reason, by=by)
+        return await self._control_execution(execution_id, "terminate", reason=reason, by=by)
 
     async def retry(self, execution_id: str, *, reason: str = "", by: str = "") -> Execution:
         """Continue a failed execution from its unfinished steps. An in-doubt write keeps its idempotency key."""
-        return await self._operate(execution_id, "retry", reason=reason, by=by)
+        return await self._control_execution(execution_id, "retry", reason=reason, by=by)
 
     async def skip(
         self,
@@ -527,9 +547,11 @@ class Client:
         by: str = "",
     ) -> Execution:
         """Take `value` as the result of a step that waits or has failed, and go on."""
-        what = f"steps/{_segment(step)}/skip"
-        value = await sent_ahead(self._connection, value)
-        return await self._operate(execution_id, what, value=value, path=list(path), reason=reason, by=by)
+        what = f"steps/{_quote_segment(step)}/skip"
+        value = await upload_if_large(self._connection, value)
+        return await self._control_execution(
+            execution_id, what, value=value, path=list(path), reason=reason, by=by
+        )
 
     @overload
     async def fork(
@@ -548,7 +570,7 @@ class Client:
         *,
         dry_run: Literal[True],
         **options: Unpack[ForkOptions],
-    ) -> Forecast: ...
+    ) -> ForkPreview: ...
     async def fork(
         self,
         execution_id: str,
@@ -560,7 +582,7 @@ class Client:
         by: str = "",
         dry_run: bool = False,
         **how: Unpack[ForkFrom],
-    ) -> Execution | Forecast:
+    ) -> Execution | ForkPreview:
         """A new execution with what this one had before a step (of the round `path`), or after the event `at`.
 
         `inputs` replace its inputs, `results` some results (`{"discount[2]": …}`), `workflow` or `version` its
@@ -578,34 +600,38 @@ class Client:
         *,
         path: Sequence[int] | None = None,
         step: str | None = None,
-    ) -> Moment:
+    ) -> ExecutionSnapshot:
         """The execution as it was after an event; with `step` what that one got and gave. Raises NotRecorded."""
-        return await self._moments.at(execution_id, seq, path=path, step=step)
+        return await self._time_travel.at(execution_id, seq, path=path, step=step)
 
     async def evaluate(
-        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[Where]
+        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
     ) -> Evaluation:
         """What an expression gives after the event `at`; with `first` the first event, from `at` on, where it holds."""
-        return await self._moments.evaluate(execution_id, expression, where, first=first)
+        return await self._time_travel.evaluate(execution_id, expression, where, first=first)
 
-    async def origin(self, execution_id: str, expression: str, **where: Unpack[Where]) -> Origin:
+    async def origin(
+        self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]
+    ) -> ValueLineage:
         """Where the value of an expression came from, back to inputs, signals and answers from outside."""
-        return await self._moments.origin(execution_id, expression, where)
+        return await self._time_travel.origin(execution_id, expression, where)
 
     async def bundle(self, execution_id: str, *, values: Iterable[str] = (), logs: bool = False) -> bytes:
         """An execution and its children as one file, for `debug` and `replay`. Values are stand-ins but those named:
         `["node.price", "inputs.total"]`, or `["*"]`. `logs`: with `*`, also what its steps printed and logged."""
-        return await self._moments.bundle(execution_id, values, logs=logs)
+        return await self._time_travel.bundle(execution_id, values, logs=logs)
 
     async def fetch(self, value: Any) -> Any:
         """A result with what is too big for an answer, and only named there: `{"$payload": …, "bytes": …}`."""
-        return await fetched(self._connection, value)
+        return await fetch_references(self._connection, value)
 
-    async def _operate(self, execution_id: str, what: str, **fields: Any) -> Execution:
+    async def _control_execution(self, execution_id: str, action: str, **fields: Any) -> Execution:
         """Each call has a key of its own, so that repeating it after a lost connection does no harm."""
-        path = f"/v1/executions/{_segment(execution_id)}/{what}"
+        path = f"/v1/executions/{_quote_segment(execution_id)}/{action}"
         key = new_idempotency_key()
-        return execution_of(await self._connection.call("POST", path, body={**fields, "key": key}, key=key))
+        return parse_execution(
+            await self._connection.call("POST", path, body={**fields, "key": key}, key=key)
+        )
 
     async def signal(
         self,
@@ -628,8 +654,8 @@ class Client:
         `key`, when you decide an approval in a loop. With `require_path`, such an approval refuses a signal without
         `path`, unless only its first round is waiting.
         """
-        url = f"/v1/executions/{_segment(execution_id)}/signals/{_segment(name)}"
-        payload = await sent_ahead(self._connection, payload)
+        url = f"/v1/executions/{_quote_segment(execution_id)}/signals/{_quote_segment(name)}"
+        payload = await upload_if_large(self._connection, payload)
         key = key or new_idempotency_key()
         body = {"payload": payload, "key": key}
         if step or path:
@@ -637,49 +663,49 @@ class Client:
         elif require_path:
             try:
                 strict = {**body, "require_path": True}
-                return execution_of(await self._connection.call("POST", url, body=strict, key=key))
+                return parse_execution(await self._connection.call("POST", url, body=strict, key=key))
             except ApiError as error:  # nodes before version 0.23 reject the field
                 if error.code != "unknown_field":
                     raise
-        return execution_of(await self._connection.call("POST", url, body=body, key=key))
+        return parse_execution(await self._connection.call("POST", url, body=body, key=key))
 
     async def history(self, execution_id: str, *, after: int = 0) -> tuple[Event, ...]:
         """Everything that has happened so far."""
         events: list[Event] = []
         position: int | None = after
         while position is not None:
-            path = f"/v1/executions/{_segment(execution_id)}/history"
+            path = f"/v1/executions/{_quote_segment(execution_id)}/history"
             # The node goes through all earlier events for each page, so pages are as long as it allows.
-            answer = await self._connection.call(
+            response = await self._connection.call(
                 "GET", path, query={"after": str(position), "limit": "10000"}
             )
-            events += [event_of(item) for item in answer["events"]]
-            position = answer["next_after"]
+            events += [parse_event(item) for item in response["events"]]
+            position = response["next_after"]
         return tuple(events)
 
     async def events(self, execution_id: str, *, after: int = 0) -> AsyncIterator[Event]:
         """Events as they happen, to the end of the execution. Goes on by itself after a lost connection, as long as a
         restart may take (`RetrySettings.total_max_s`)."""
-        path = f"/v1/executions/{_segment(execution_id)}/events"
-        losses = Losses()
+        path = f"/v1/executions/{_quote_segment(execution_id)}/events"
+        failures = StreamFailures()
         while True:
-            address = self._connection.choose(losses)
+            address = self._connection.choose(failures)
             try:
                 async with aclosing(self._connection.events(address, path, {"after": str(after)})) as stream:
                     async for kind, data in stream:
                         if kind == "end":
                             return
-                        losses.in_a_row = 0
+                        failures.in_a_row = 0
                         if not kind:
                             continue
-                        event = event_of(data)
+                        event = parse_event(data)
                         after = event.seq
                         yield event
-                        if event.type in _LAST_EVENTS:
+                        if event.type in _FINAL_EVENTS:
                             return
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                self._connection.lost(address, losses, error)
-            await self._connection.pause(losses.in_a_row)
+                self._connection.lost(address, failures, error)
+            await self._connection.pause(failures.in_a_row)
 
     async def batch(
         self, starts: Iterable[Start | Payload], *, wait_s: float = 0.0
@@ -693,10 +719,10 @@ class Client:
         async def wait(execution_id: str, left_s: float) -> Execution:
             try:
                 return await self.wait(execution_id, timeout_s=left_s)
-            except WaitTimeout as over:
-                return over.execution
+            except WaitTimeout as timeout:
+                return timeout.execution
 
-        return await Batch(self._connection, starts).run(wait_s, wait, slice_s=_wait_slice_s)
+        return await StartBatch(self._connection, starts).run(wait_s, wait, slice_s=_wait_slice_s)
 
     # --- workflows and the node
 
@@ -721,23 +747,23 @@ class Client:
 
         With `signatures`, what `.sig` files have, `workflow` is the bytes of the signed file, JSON or YAML. Raises
         ValueError, and sends nothing, for what is no signature."""
-        body = signed_fields(workflow, signatures) if signatures else {"workflow": payload_of(workflow)}
+        body = signed_fields(workflow, signatures) if signatures else {"workflow": parse_payload(workflow)}
         body |= {"name": name, "description": description}
         if workflow_id is not None:
             body["id"] = workflow_id
-        wishes = {"hold": hold, "reason": reason, "from_file": from_file, "check_callers": check_callers}
-        body |= {wish: said for wish, said in wishes.items() if said}
+        options = {"hold": hold, "reason": reason, "from_file": from_file, "check_callers": check_callers}
+        body |= {option: value for option, value in options.items() if value}
         if if_version is not None:
             body["if_version"] = if_version
         if if_hash is not None:
             body["if_hash"] = if_hash
-        return workflow_of(await self._connection.call("POST", "/v1/workflows", body=body))
+        return parse_workflow(await self._connection.call("POST", "/v1/workflows", body=body))
 
-    async def get_workflow(self, workflow_id: str, *, version: Pin = None) -> Workflow:
+    async def get_workflow(self, workflow_id: str, *, version: VersionPin = None) -> Workflow:
         """A registered workflow with its payload: `order`, `order@8` or `order@staging`."""
         query = {} if version is None else {"version": str(version)}
-        return workflow_of(
-            await self._connection.call("GET", f"/v1/workflows/{_segment(workflow_id)}", query=query)
+        return parse_workflow(
+            await self._connection.call("GET", f"/v1/workflows/{_quote_segment(workflow_id)}", query=query)
         )
 
     async def list_workflows(
@@ -745,31 +771,31 @@ class Client:
     ) -> tuple[tuple[Workflow, ...], str | None]:
         """The live version of each, and a cursor that continues."""
         query = {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
-        answer = await self._connection.call("GET", "/v1/workflows", query=query)
-        return tuple(workflow_of(item) for item in answer["workflows"]), answer["cursor"]
+        response = await self._connection.call("GET", "/v1/workflows", query=query)
+        return tuple(parse_workflow(item) for item in response["workflows"]), response["cursor"]
 
     async def list_workflow_versions(
         self, workflow_id: str, *, limit: int = 20, before: int | None = None
     ) -> tuple[tuple[Workflow, ...], int | None]:
         """Newest first, without payloads, and the `before` that continues."""
         query = {"limit": str(limit)} | ({} if before is None else {"before": str(before)})
-        answer = await self._connection.call(
-            "GET", f"/v1/workflows/{_segment(workflow_id)}/versions", query=query
+        response = await self._connection.call(
+            "GET", f"/v1/workflows/{_quote_segment(workflow_id)}/versions", query=query
         )
-        return tuple(workflow_of(item) for item in answer["versions"]), answer["next_before"]
+        return tuple(parse_workflow(item) for item in response["versions"]), response["next_before"]
 
     async def delete_workflow(self, workflow_id: str) -> None:
         """With all its versions; executions under way go on."""
-        await self._connection.call("DELETE", f"/v1/workflows/{_segment(workflow_id)}")
+        await self._connection.call("DELETE", f"/v1/workflows/{_quote_segment(workflow_id)}")
 
     async def validate(
         self, workflow: Mapping[str, Any] | str | bytes, *, cluster: bool = False
     ) -> Mapping[str, Any]:
         """`{"valid", "error", "problems": [{"path", "message", "code"}], "steps_total"}`. With `cluster` also `runs`
         and `obstacles`: what keeps this cluster from running it at present."""
-        body = {"workflow": payload_of(workflow), **({"cluster": True} if cluster else {})}
-        answer = await self._connection.call("POST", "/v1/workflows:validate", body=body)
-        return _mapping(answer)
+        body = {"workflow": parse_payload(workflow), **({"cluster": True} if cluster else {})}
+        response = await self._connection.call("POST", "/v1/workflows:validate", body=body)
+        return _as_mapping(response)
 
     async def import_workflow(
         self, content: bytes, *, name: str = "", engine: str | None = None
@@ -778,17 +804,17 @@ class Client:
         is registered. `name`: of the file. `engine`: where the file does not tell."""
         query = {"name": name, **({"from": engine} if engine else {})}
         body = File(content)
-        return _mapping(
+        return _as_mapping(
             await self._connection.call("POST", "/v1/imports", query=query, body=body, answer_s=60)
         )
 
     async def status(self) -> Mapping[str, Any]:
         """The node that answers, at this moment."""
-        return _mapping(await self._connection.call("GET", "/v1/status"))
+        return _as_mapping(await self._connection.call("GET", "/v1/status"))
 
     async def sbom(self) -> Mapping[str, Any]:
         """What the node that answers is made of, as CycloneDX has it."""
-        return _mapping(await self._connection.call("GET", "/v1/sbom"))
+        return _as_mapping(await self._connection.call("GET", "/v1/sbom"))
 
     # --- GraphQL
 
@@ -830,45 +856,45 @@ class Client:
 
     async def logs(self, execution_id: str, *, step: str | None = None) -> StepLines:
         """Return the lines of all steps, or of one step. The result's `missing` says why some may be lost."""
-        path = f"/v1/executions/{_segment(execution_id)}/logs"
-        answer = await self._connection.call("GET", path, query={} if step is None else {"step": step})
-        return lines_of(answer)
+        path = f"/v1/executions/{_quote_segment(execution_id)}/logs"
+        response = await self._connection.call("GET", path, query={} if step is None else {"step": step})
+        return parse_step_lines(response)
 
     async def follow_logs(self, execution_id: str, *, step: str | None = None) -> AsyncIterator[StepLine]:
         """The same as it comes, to the end of the execution; goes on by itself as `events` does."""
-        path = f"/v1/executions/{_segment(execution_id)}/logs/live"
+        path = f"/v1/executions/{_quote_segment(execution_id)}/logs/live"
         seen: set[str] = set()
-        losses = Losses()
+        failures = StreamFailures()
         while True:
-            address = self._connection.choose(losses)
+            address = self._connection.choose(failures)
             try:
                 async for kind, data in self._connection.events(
                     address, path, {} if step is None else {"step": step}
                 ):
                     if kind == "end":
                         return
-                    losses.in_a_row = 0
+                    failures.in_a_row = 0
                     if not kind:
                         continue
-                    line = line_of(data)
+                    line = parse_step_line(data)
                     if line.id not in seen:
                         seen.add(line.id)
                         yield line
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                self._connection.lost(address, losses, error)
-            await self._connection.pause(losses.in_a_row)
+                self._connection.lost(address, failures, error)
+            await self._connection.pause(failures.in_a_row)
 
 
 # After `execution_failed` there are more when somebody has retried it: the node is asked again, and says if not.
-_LAST_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status != "failed")
+_FINAL_EVENTS = frozenset(f"execution_{status}" for status in TERMINAL if status != "failed")
 
 
-def _segment(text: str) -> str:
+def _quote_segment(text: str) -> str:
     return quote(text, safe="")
 
 
-def _mapping(answer: Any) -> Mapping[str, Any]:
-    return answer if isinstance(answer, dict) else {}
+def _as_mapping(response: Any) -> Mapping[str, Any]:
+    return response if isinstance(response, dict) else {}
 
 
 # --- the blocking face ------------------------------------------------------------------------------------
@@ -881,31 +907,47 @@ class SyncClient:
     """
 
     cluster: cached_property[SyncCluster] = _sync_api("cluster", "SyncCluster", "cluster")
-    access: cached_property[SyncAccess] = _sync_api("access", "SyncAccess", "access")
-    logins: cached_property[SyncLogins] = _sync_api("logins", "SyncLogins", "logins")
-    decisions: cached_property[SyncDecisions] = _sync_api("decisions", "SyncDecisions", "decisions")
-    dead_letters: cached_property[SyncLetters] = _sync_api("letters", "SyncLetters", "dead_letters")
+    access: cached_property[SyncAccess] = _sync_api("access.control", "SyncAccess", "access")
+    logins: cached_property[SyncLogins] = _sync_api("access.sso", "SyncLogins", "logins")
+    decisions: cached_property[SyncDecisions] = _sync_api("approvals.decisions", "SyncDecisions", "decisions")
+    dead_letters: cached_property[SyncDeadLetters] = _sync_api(
+        "dead_letters", "SyncDeadLetters", "dead_letters"
+    )
     regions: cached_property[SyncRegions] = _sync_api("regions", "SyncRegions", "regions")
-    breakpoints: cached_property[SyncBreakpoints] = _sync_api("breakpoints", "SyncBreakpoints", "breakpoints")
-    releases: cached_property[SyncReleases] = _sync_api("releases", "SyncReleases", "releases")
-    migrations: cached_property[SyncMigrations] = _sync_api("migrations", "SyncMigrations", "migrations")
-    connections: cached_property[SyncConnections] = _sync_api("connections", "SyncConnections", "connections")
-    packages: cached_property[SyncPackages] = _sync_api("packages", "SyncPackages", "packages")
-    catalogues: cached_property[SyncCatalogues] = _sync_api("catalogues", "SyncCatalogues", "catalogues")
-    drafts: cached_property[SyncDrafts] = _sync_api("drafts", "SyncDrafts", "drafts")
-    marks: cached_property[SyncMarks] = _sync_api("marks", "SyncMarks", "marks")
-    erasure: cached_property[SyncErasure] = _sync_api("erasure", "SyncErasure", "erasure")
-    values: cached_property[SyncValues] = _sync_api("values", "SyncValues", "values")
-    people: cached_property[SyncPeople] = _sync_api("people", "SyncPeople", "people")
-    trials: cached_property[SyncTrials] = _sync_api("trials", "SyncTrials", "trials")
-    templates: cached_property[SyncTemplates] = _sync_api("templates", "SyncTemplates", "templates")
-    schedules: cached_property[SyncSchedules] = _sync_api("schedules", "SyncSchedules", "schedules")
-    calendars: cached_property[SyncCalendars] = _sync_api("schedules", "SyncCalendars", "calendars")
-    audit: cached_property[SyncAudit] = _sync_api("audit", "SyncAudit", "audit")
-    compliance: cached_property[SyncCompliance] = _sync_api("compliance", "SyncCompliance", "compliance")
-    analytics: cached_property[SyncAnalytics] = _sync_api("analytics", "SyncAnalytics", "analytics")
+    breakpoints: cached_property[SyncBreakpoints] = _sync_api(
+        "debugging.breakpoints", "SyncBreakpoints", "breakpoints"
+    )
+    releases: cached_property[SyncReleases] = _sync_api("workflows.releases", "SyncReleases", "releases")
+    migrations: cached_property[SyncMigrations] = _sync_api(
+        "workflows.migrations", "SyncMigrations", "migrations"
+    )
+    connections: cached_property[SyncConnections] = _sync_api(
+        "integrations.connections", "SyncConnections", "connections"
+    )
+    packages: cached_property[SyncPackages] = _sync_api("integrations.packages", "SyncPackages", "packages")
+    catalogues: cached_property[SyncCatalogues] = _sync_api(
+        "templates.catalogues", "SyncCatalogues", "catalogues"
+    )
+    drafts: cached_property[SyncDrafts] = _sync_api("editor.drafts", "SyncDrafts", "drafts")
+    marks: cached_property[SyncClassification] = _sync_api(
+        "privacy.classification", "SyncClassification", "marks"
+    )
+    erasure: cached_property[SyncErasure] = _sync_api("privacy.erasure", "SyncErasure", "erasure")
+    values: cached_property[SyncValues] = _sync_api("kv", "SyncValues", "values")
+    people: cached_property[SyncSubjectRequests] = _sync_api(
+        "privacy.subject_requests", "SyncSubjectRequests", "people"
+    )
+    trials: cached_property[SyncTestRuns] = _sync_api("editor.test_runs", "SyncTestRuns", "trials")
+    templates: cached_property[SyncTemplates] = _sync_api("templates.calls", "SyncTemplates", "templates")
+    schedules: cached_property[SyncSchedules] = _sync_api("triggers.schedules", "SyncSchedules", "schedules")
+    calendars: cached_property[SyncCalendars] = _sync_api("triggers.schedules", "SyncCalendars", "calendars")
+    audit: cached_property[SyncAudit] = _sync_api("audit.log", "SyncAudit", "audit")
+    compliance: cached_property[SyncCompliance] = _sync_api(
+        "audit.compliance", "SyncCompliance", "compliance"
+    )
+    analytics: cached_property[SyncAnalytics] = _sync_api("analytics.queries", "SyncAnalytics", "analytics")
     cost: cached_property[SyncCost] = _sync_api("cost", "SyncCost", "cost")
-    optimizing: cached_property[SyncOptimizing] = _sync_api("optimizing", "SyncOptimizing", "optimizing")
+    optimizing: cached_property[SyncOptimizer] = _sync_api("optimizer", "SyncOptimizer", "optimizing")
 
     def __init__(
         self,
@@ -953,12 +995,12 @@ class SyncClient:
         """Close all connections and end the thread."""
         if self._loop.is_closed():
             return
-        self._wait(self._end())
+        self._wait(self._shut_down())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
 
-    async def _end(self) -> None:
+    async def _shut_down(self) -> None:
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
             task.cancel()
@@ -1116,7 +1158,7 @@ class SyncClient:
         *,
         dry_run: Literal[True],
         **options: Unpack[ForkOptions],
-    ) -> Forecast: ...
+    ) -> ForkPreview: ...
     def fork(
         self,
         execution_id: str,
@@ -1128,7 +1170,7 @@ class SyncClient:
         by: str = "",
         dry_run: bool = False,
         **how: Unpack[ForkFrom],
-    ) -> Execution | Forecast:
+    ) -> Execution | ForkPreview:
         """See Client.fork."""
         options = ForkOptions(inputs=inputs, results=results, reason=reason, by=by, **how)
         if dry_run:
@@ -1142,17 +1184,17 @@ class SyncClient:
         *,
         path: Sequence[int] | None = None,
         step: str | None = None,
-    ) -> Moment:
+    ) -> ExecutionSnapshot:
         """See Client.at."""
         return self._wait(self._client.at(execution_id, seq, path=path, step=step))
 
     def evaluate(
-        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[Where]
+        self, execution_id: str, expression: str, *, first: bool = False, **where: Unpack[EvaluationScope]
     ) -> Evaluation:
         """See Client.evaluate."""
         return self._wait(self._client.evaluate(execution_id, expression, first=first, **where))
 
-    def origin(self, execution_id: str, expression: str, **where: Unpack[Where]) -> Origin:
+    def origin(self, execution_id: str, expression: str, **where: Unpack[EvaluationScope]) -> ValueLineage:
         """See Client.origin."""
         return self._wait(self._client.origin(execution_id, expression, **where))
 
@@ -1216,18 +1258,18 @@ class SyncClient:
         self, document: str | None = None, variables: Mapping[str, Any] | None = None, **options: str | None
     ) -> Iterator[GraphQLAnswer]:
         """See Client.subscribe."""
-        return self._iterate(self._client.subscribe(document, variables, **options), ahead_max=1)
+        return self._iterate(self._client.subscribe(document, variables, **options), buffered_max=1)
 
-    def _iterate(self, source: AsyncIterator[T], *, ahead_max: int = sys.maxsize) -> Iterator[T]:
+    def _iterate(self, source: AsyncIterator[T], *, buffered_max: int = sys.maxsize) -> Iterator[T]:
         """`ahead_max`: when more items than these lie unread, the source waits."""
         queue: SimpleQueue[T | BaseException | None] = SimpleQueue()
-        room = asyncio.Semaphore(ahead_max)
+        buffer_slots = asyncio.Semaphore(buffered_max)
 
         async def feed() -> None:
             try:
                 async for item in source:
                     queue.put(item)
-                    await room.acquire()
+                    await buffer_slots.acquire()
             except BaseException as error:
                 queue.put(error)
                 raise
@@ -1239,7 +1281,7 @@ class SyncClient:
                 if isinstance(item, BaseException):
                     raise item
                 if not self._loop.is_closed():
-                    self._loop.call_soon_threadsafe(room.release)
+                    self._loop.call_soon_threadsafe(buffer_slots.release)
                 yield item
         finally:
             if not self._loop.is_closed():
@@ -1255,7 +1297,7 @@ class SyncClient:
         """See Client.register_workflow."""
         return self._wait(self._client.register_workflow(workflow, **options))
 
-    def get_workflow(self, workflow_id: str, *, version: Pin = None) -> Workflow:
+    def get_workflow(self, workflow_id: str, *, version: VersionPin = None) -> Workflow:
         """See Client.get_workflow."""
         return self._wait(self._client.get_workflow(workflow_id, version=version))
 

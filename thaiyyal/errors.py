@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from thaiyyal.elsewhere import named_in
+from thaiyyal._transport.failover import parse_failover_hint
 
 
 class ClientError(Exception):
@@ -57,7 +57,9 @@ class ApiError(ClientError):
         self.limit: str | None = problem.get("limit")  # that was met, of a 429
         self.position: int | None = problem.get("position")  # in a wrong expression, from 0
         self.last_event: int | None = problem.get("last_event")  # where a later one was asked for
-        self.region, self.elsewhere = named_in(problem)  # of a region that is cut off: who takes changes
+        self.region, self.elsewhere = parse_failover_hint(
+            problem
+        )  # of a region that is cut off: who takes changes
         ClientError.__init__(self, f"{self.code}: {self.detail or self.title}")  # MutationWaits has two bases
 
 

@@ -38,17 +38,17 @@ def in_json(value: Any) -> dict[str, str]:
 
 def from_json(content: str | bytes) -> Any:
     """As `json.loads`, with a File for each `{"$bytes": …}`."""
-    mark = b'"$bytes"' if isinstance(content, bytes) else '"$bytes"'
-    return json.loads(content, object_hook=_file if mark in content else None)  # type: ignore[operator]
+    marker = b'"$bytes"' if isinstance(content, bytes) else '"$bytes"'
+    return json.loads(content, object_hook=_decode_file if marker in content else None)  # type: ignore[operator]
 
 
-def _file(shown: dict[str, Any]) -> Any:
-    text, kind, name = shown.get("$bytes"), shown.get("type"), shown.get("name")
-    if not isinstance(text, str) or not {"$bytes", "type", "name"}.issuperset(shown):
-        return shown
+def _decode_file(item: dict[str, Any]) -> Any:
+    text, kind, name = item.get("$bytes"), item.get("type"), item.get("name")
+    if not isinstance(text, str) or not {"$bytes", "type", "name"}.issuperset(item):
+        return item
     if not isinstance(kind, str | None) or not isinstance(name, str | None):
-        return shown
+        return item
     try:
         return File(b64decode(text, validate=True), kind, name)
     except ValueError:
-        return shown
+        return item

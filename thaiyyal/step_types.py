@@ -38,7 +38,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeVar, overload
 
 if TYPE_CHECKING:
-    from thaiyyal.certificates import StepCertificate
+    from thaiyyal.contract.certificates import StepCertificate
 
 Effect = Literal["pure", "read", "write"]
 EFFECTS: Final = ("pure", "read", "write")
@@ -300,9 +300,10 @@ def step_type(name: Any = None, /, *, effect: Effect = "write", repeatable: bool
             function, name=name or getattr(function, "__name__", ""), effect=effect, repeatable=repeatable
         )
         other = _registered.get(declared.name)
-        if other is not None and _place(other.function) != _place(function):
+        if other is not None and _qualified_name(other.function) != _qualified_name(function):
             raise StepTypeError(
-                f"step type {declared.name} is registered twice: by {_place(other.function)} and by {_place(function)}"
+                f"step type {declared.name} is registered twice: "
+                f"by {_qualified_name(other.function)} and by {_qualified_name(function)}"
             )
         _registered[declared.name] = declared
         return function
@@ -355,7 +356,7 @@ def describe(
         raise StepTypeError(
             f"step type {name}: {clash} stands between the input and `*others`; put it after them"
         )
-    if input_field.startswith("_") or (takes_fields and _is_nameless(function)):
+    if input_field.startswith("_") or (takes_fields and _is_first_positional_only(function)):
         input_field = ""  # not looked at; or a field of this name goes to `**fields`
     return UserStepType(
         name=name,
@@ -375,7 +376,7 @@ def describe(
     )
 
 
-def _is_nameless(function: Callable[..., Any]) -> bool:
+def _is_first_positional_only(function: Callable[..., Any]) -> bool:
     """Whether the first parameter stands before a `/`: then `**fields` may hold its name too."""
     first = next(iter(inspect.signature(function).parameters.values()))
     return first.kind is first.POSITIONAL_ONLY
@@ -394,6 +395,6 @@ def _is_async(function: Callable[..., Any]) -> bool:
     return inspect.iscoroutinefunction(type(function).__call__)  # an object with an `async def __call__`
 
 
-def _place(function: Callable[..., Any]) -> str:
+def _qualified_name(function: Callable[..., Any]) -> str:
     module = getattr(function, "__module__", "?")
     return f"{module}.{getattr(function, '__qualname__', repr(function))}"

@@ -19,12 +19,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
-from thaiyyal.contract.calling import call_step, call_trigger, checked
 from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded
-from thaiyyal.contract.describing import check_for_package, describe_step
-from thaiyyal.contract.plain import pack, unpack
+from thaiyyal.contract.introspection import check_for_package, describe_step
+from thaiyyal.contract.invocation import call_step, call_trigger, validate_yielded
+from thaiyyal.contract.meters import add_metered
+from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.contract.triggers import Event, TriggerContext
-from thaiyyal.meters import add_metered
 from thaiyyal.step_types import StepFailed, describe
 
 _C = TypeVar("_C", bound=Connection)
@@ -51,7 +51,7 @@ class Context:
     meters: dict[str, float] = field(default_factory=dict)
 
     def heartbeat(self, details: Any = None) -> None:
-        self.heartbeats.append(_carried(details))
+        self.heartbeats.append(_round_trip(details))
 
     def log(self, message: str, /, **fields: Any) -> None:
         self.lines.append((message, fields))
@@ -60,34 +60,34 @@ class Context:
         add_metered(self.meters, name, amount)
 
     def secret(self, name: str, /) -> Any:
-        return self.secrets[name] if name in self.secrets else _lacks(f"secret {name}")
+        return self.secrets[name] if name in self.secrets else _raise_not_found(f"secret {name}")
 
     async def asecret(self, name: str, /) -> Any:
         return self.secret(name)
 
     def token(self, audience: str, /) -> str:
-        return self.tokens.get(audience) or _lacks(f"token for {audience}")
+        return self.tokens.get(audience) or _raise_not_found(f"token for {audience}")
 
     async def atoken(self, audience: str, /) -> str:
         return self.token(audience)
 
     def certificate(self) -> NoReturn:
-        _lacks("certificate")
+        _raise_not_found("certificate")
 
     async def acertificate(self) -> NoReturn:
         self.certificate()
 
 
-def _lacks(what: str) -> NoReturn:
+def _raise_not_found(what: str) -> NoReturn:
     raise StepFailed(f"this context has no {what}", code="not_found", retryable=False)
 
 
-def _carried(value: Any) -> Any:
+def _round_trip(value: Any) -> Any:
     return unpack(pack(value))
 
 
 @dataclass(frozen=True)
-class _Allowed:
+class _AllowlistGuard:
     places: Collection[str] | None
 
     async def reach(self, host: str, port: int) -> list[str]:
@@ -106,7 +106,7 @@ class _Allowed:
 @asynccontextmanager
 async def opened(connection: _C, *, allowed: Collection[str] | None = None) -> AsyncIterator[_C]:
     """`allowed`: each `host:port` and folder that it may reach; None: all. Raises ConnectionFailed."""
-    await open_guarded(connection, _Allowed(allowed))
+    await open_guarded(connection, _AllowlistGuard(allowed))
     try:
         yield connection
     finally:
@@ -128,10 +128,10 @@ async def run_step(
     if unknown and not declared.takes_fields:
         raise StepFailed(f"the step has no field {min(unknown)}", code="invalid_data", retryable=False)
     ctx = ctx or Context()
-    ctx.inputs, ctx.data = given, data = _carried([inputs, fields])
+    ctx.inputs, ctx.data = given, data = _round_trip([inputs, fields])
     if declared.is_async:
-        return _carried(await call_step(declared, given, data, connection, ctx))
-    return _carried(await asyncio.to_thread(call_step, declared, given, data, connection, ctx))
+        return _round_trip(await call_step(declared, given, data, connection, ctx))
+    return _round_trip(await asyncio.to_thread(call_step, declared, given, data, connection, ctx))
 
 
 class Reading:
@@ -143,8 +143,8 @@ class Reading:
         self.behind: int | None = None
         self.warnings: list[str] = []
         self._taken: list[Event] = []
-        self._wanted = asyncio.Event()
-        self._come: asyncio.Queue[Event | Exception] = asyncio.Queue()
+        self._demand = asyncio.Event()
+        self._received: asyncio.Queue[Event | Exception] = asyncio.Queue()
 
     async def take(self, count: int = 1, *, timeout_s: float = 30.0) -> list[Event]:
         """The next events. Raises what the trigger raises, EOFError at its end, and TimeoutError, after which it goes
@@ -152,9 +152,9 @@ class Reading:
         before = len(self._taken)
         async with asyncio.timeout(timeout_s):
             for _ in range(count):
-                if self._come.empty():
-                    self._wanted.set()
-                found = await self._come.get()
+                if self._received.empty():
+                    self._demand.set()
+                found = await self._received.get()
                 if isinstance(found, Exception):
                     raise found
                 self._taken.append(found)
@@ -169,18 +169,18 @@ class Reading:
         try:
             async with aclosing(events):
                 async for yielded in events:
-                    each = checked(yielded, has_positions=has_positions)
+                    each = validate_yielded(yielded, has_positions=has_positions)
                     if isinstance(each, Event):
-                        await self._wanted.wait()
-                        self._wanted.clear()
-                        self._come.put_nowait(replace(each, value=_carried(each.value)))
+                        await self._demand.wait()
+                        self._demand.clear()
+                        self._received.put_nowait(replace(each, value=_round_trip(each.value)))
                     elif each.warning:
                         self.warnings.append(each.warning)
                     self.position = self.position if each.position is None else each.position
                     self.behind = self.behind if each.behind is None else each.behind
             raise EOFError("the trigger has ended")
         except Exception as error:
-            self._come.put_nowait(error)
+            self._received.put_nowait(error)
 
 
 @asynccontextmanager
@@ -197,16 +197,16 @@ async def reading(
     """Calls a trigger, and closes it at the end."""
     events = call_trigger(
         function,
-        _carried(fields),
+        _round_trip(fields),
         connection=connection,
         position=position,
         partition=partition,
         ctx=ctx or TriggerContext(),
     )
-    made = Reading(position)
-    task = asyncio.create_task(made._read(events, "position" in inspect.signature(function).parameters))
+    reader = Reading(position)
+    task = asyncio.create_task(reader._read(events, "position" in inspect.signature(function).parameters))
     try:
-        yield made
+        yield reader
     finally:
         task.cancel()
         await asyncio.wait([task])

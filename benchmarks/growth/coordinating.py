@@ -15,11 +15,11 @@ from typing import Any, Final
 from benchmarks.report import process_use
 from node.coordinator.compiler import language_compiler
 from node.coordinator.settings import Settings
+from node.language.loading.loader import load
+from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy, Task
+from node.language.plan import compile_plan
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Rig, running
-from workflow.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy, Task
-from workflow.payload import load
-from workflow.plan import compile_plan
 
 Figures = dict[str, dict[str, float]]
 _BATCH: Final = 100

@@ -12,8 +12,8 @@ from benchmarks.growth.coordinating import Cpu, Figures
 from node.caller import DEFAULT_TENANT
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.store.flush import FinishedRow, FlushJob, encode_control
-from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader, HistoryStore, Wanted
-from node.coordinator.state.store.spared import NOTHING
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryReader, HistoryStore
+from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Machine, chain, done
 
@@ -56,9 +56,9 @@ def _history(path: Path, size: int) -> Figures:
             now=float(first),
             audited=[],
             recorded=[],
-            moved=[],
+            recorded_events=[],
             ended=[],
-            spared=NOTHING,
+            exemptions=NO_EXEMPTIONS,
             index=first,
         )
         store.write(cast(FlushJob, job))
@@ -73,7 +73,7 @@ def _history(path: Path, size: int) -> Figures:
     reader = HistoryReader(path)
 
     def page(below: int = NUMBER_MAX, **wanted: Any) -> Callable[[], object]:
-        return lambda: reader.search(Wanted(**wanted), below=below, limit=51)
+        return lambda: reader.search(HistoryFilter(**wanted), below=below, limit=51)
 
     questions: dict[str, Callable[[], object]] = {
         "an execution": lambda: reader.record(f"{size // 2:026x}"),

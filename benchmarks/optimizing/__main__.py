@@ -19,7 +19,7 @@ from typing import Final
 
 from benchmarks.optimizing import cases_left, public_data, task_times
 from benchmarks.optimizing.public_data import Case, Unreadable, Workflows
-from node.predicting.steps import attempts_min
+from node.coordinator.prediction.step_stats import attempts_min
 
 _OTHERS: Final = {"what-if": "what_if", "what_if": "what_if", "ends": "ends"}
 

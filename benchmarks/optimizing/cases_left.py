@@ -10,8 +10,8 @@ from statistics import fmean, median
 from typing import Final, NamedTuple
 
 from benchmarks.optimizing.public_data import Case
-from node.predicting.left import Left, Open, time_left
-from node.predicting.runs import Run, Visit, runs_of
+from node.coordinator.prediction.remaining_time import OpenStep, RemainingTime, time_left
+from node.coordinator.prediction.run_sample import FinishedRun, TimedStepVisit, sample_runs
 
 DAY_S: Final = 86_400.0
 _HISTORY_SHARE: Final = 1 / 3
@@ -33,7 +33,7 @@ class Errors(NamedTuple):
 
 class _Answer(NamedTuple):
     left_s: float
-    ours: Left | None
+    ours: RemainingTime | None
     less_median_s: float
     less_mean_s: float
 
@@ -64,13 +64,13 @@ def _answers(cases: Sequence[Case], daily: bool) -> Iterator[_Answer]:
     size = math.ceil(len(later) / _BATCHES) or 1
     for first in range(0, len(later), size):
         history = [run for ended_at, run in newest_first if ended_at < later[first][0][0]]
-        runs, durations_s = runs_of(history), [run.duration_s for run in history] or [0.0]
+        runs, durations_s = sample_runs(history), [run.duration_s for run in history] or [0.0]
         usuals_s = median(durations_s), fmean(durations_s)
         for case in later[first : first + size]:
             for now in _moments(case, daily):
                 *before, (since, last) = case[: bisect_right(case, now, key=lambda event: event[0])]
                 age_s = now - case[0][0]
-                ours = time_left(runs, age_s, [Open(last, now - since)], [name for _, name in before])
+                ours = time_left(runs, age_s, [OpenStep(last, now - since)], [name for _, name in before])
                 yield _Answer(case[-1][0] - now, ours, *(max(usual_s - age_s, 0.0) for usual_s in usuals_s))
 
 
@@ -82,8 +82,8 @@ def _moments(case: Case, daily: bool) -> list[float]:
     return sorted({at for at, _ in case if at < ended})
 
 
-def _run(case: Case) -> Run:
+def _run(case: Case) -> FinishedRun:
     """A step lasts from an event to the next one, and has the name of the first."""
     began = case[0][0]
-    visits = [Visit(name, at - began, until - began) for (at, name), (until, _) in pairwise(case)]
-    return Run(case[-1][0] - began, visits)
+    visits = [TimedStepVisit(name, at - began, until - began) for (at, name), (until, _) in pairwise(case)]
+    return FinishedRun(case[-1][0] - began, visits)

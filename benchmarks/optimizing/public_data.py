@@ -17,14 +17,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from node.coordinator.prediction.step_stats import AttemptSample
 from node.errors import ThaiyyalError
-from node.features.analytics.exchange.xes_reading import NAME, TIME, TRANSITION, XesReader
-from node.predicting.steps import Attempt
+from node.features.analytics.exchange.xes_reader import NAME, TIME, TRANSITION, XesReader
 
 KEPT: Final = Path(__file__).parents[2] / "build" / "public-data"
 _FETCH_S_MAX: Final = 300
 
-Workflows = dict[str, list[list[Attempt]]]
+Workflows = dict[str, list[list[AttemptSample]]]
 """By name, the tasks of each of its executions."""
 Case = list[tuple[float, str]]
 """When what happened, in that order."""
@@ -90,10 +90,10 @@ def _member(archive: Path, name: str) -> bytes:
 def alibaba_workflows(path: Path) -> Workflows:
     """A task's name says which tasks it follows, so jobs with the same names have the same graph: they count as one
     workflow. The trace has no bytes; a task's size is its number of instances, and its type its first letter."""
-    jobs: dict[str, list[Attempt]] = {}
+    jobs: dict[str, list[AttemptSample]] = {}
     with path.open(newline="") as file:
         for _, job, task, took_s, _, _, instances in csv.reader(file):
-            jobs.setdefault(job, []).append(Attempt(task, task[0], int(instances), float(took_s)))
+            jobs.setdefault(job, []).append(AttemptSample(task, task[0], int(instances), float(took_s)))
     workflows: Workflows = {}
     for tasks in jobs.values():
         if len(tasks) > 1:
@@ -116,19 +116,21 @@ def wfformat_workflows(folder: Path) -> Workflows:
     return workflows
 
 
-def _tasks(workflow: dict[str, Any]) -> Iterator[Attempt]:
+def _tasks(workflow: dict[str, Any]) -> Iterator[AttemptSample]:
     if "specification" not in workflow:  # before version 1.5
         for task in workflow.get("tasks") or workflow["jobs"]:
             read = [file for file in task.get("files", ()) if file["link"] == "input"]
             size = sum(int(file.get("sizeInBytes", file.get("size", 0))) for file in read)
-            yield Attempt(_step(task), "task", size, float(task.get("runtimeInSeconds", task.get("runtime"))))
+            yield AttemptSample(
+                _step(task), "task", size, float(task.get("runtimeInSeconds", task.get("runtime")))
+            )
         return
     sizes = {file["id"]: int(file["sizeInBytes"]) for file in workflow["specification"].get("files", ())}
     planned = {task["id"]: task for task in workflow["specification"]["tasks"]}
     for ran in workflow["execution"]["tasks"]:
         task = planned[ran["id"]] | ran
         size = sum(sizes.get(file, 0) for file in task.get("inputFiles", ()))
-        yield Attempt(_step(task), "task", size, float(task["runtimeInSeconds"]))
+        yield AttemptSample(_step(task), "task", size, float(task["runtimeInSeconds"]))
 
 
 def _step(task: dict[str, Any]) -> str:

@@ -8,7 +8,7 @@ from statistics import fmean, median
 from typing import Final, NamedTuple
 
 from benchmarks.optimizing.public_data import Workflows
-from node.predicting.steps import Attempt, steps_of
+from node.coordinator.prediction.step_stats import AttemptSample, compute_step_statistics
 
 EXECUTIONS_MIN: Final = 5
 TASKS_MIN: Final = 100
@@ -43,7 +43,7 @@ def mean_of(rows: Sequence[Errors]) -> Errors:
     return Errors(sum(executions), sum(tasks), *map(fmean, columns))
 
 
-def _errors(executions: Sequence[Sequence[Attempt]]) -> Errors | None:
+def _errors(executions: Sequence[Sequence[AttemptSample]]) -> Errors | None:
     """One execution is held out at a time; of more than 25, a 25th of them. The others' tasks are shuffled: none of
     them is newer than the rest for what is held out. A task of which we tell nothing gets the one median, and is not
     within any p95."""
@@ -55,7 +55,7 @@ def _errors(executions: Sequence[Sequence[Attempt]]) -> Errors | None:
         if not others:
             return None
         chance.shuffle(others)
-        steps, of_all = steps_of(others), median(task.took_s for task in others)
+        steps, of_all = compute_step_statistics(others), median(task.took_s for task in others)
         by_step: dict[str, list[float]] = {}
         for task in others:
             by_step.setdefault(task.step, []).append(task.took_s)

@@ -27,7 +27,7 @@ import uvloop
 from benchmarks.load_client import ask, get
 from benchmarks.node_under_test import running_nodes
 from benchmarks.report import machine, print_table
-from node.features.optimizing.paper.outcome import OFF_MAX
+from node.features.optimizer.simulation.messages import BASELINE_ERROR_MAX
 from thaiyyal import Client
 
 WHAT_IF_S_MAX: Final = 10.0
@@ -201,7 +201,7 @@ async def _measure(seconds: float, executions: int) -> list[str]:
                 within += p95["low"] <= measured_s <= p95["high"]
                 text = f"{p95['likely']:.3f} s ({p95['low']:.3f} to {p95['high']:.3f}), measured {measured_s:.3f} s"
                 rows.append((which, f"{text}: {off:+.1%}; what happened: {answer['off']:+.1%}"))
-                if abs(off) > OFF_MAX:
+                if abs(off) > BASELINE_ERROR_MAX:
                     failed.append(f"{name}, {which}: {off:+.1%}")
         print_table(f"p95 of {name}, nodes x slots: recorded -> predicted", rows)
     if misses:
@@ -229,7 +229,7 @@ def main(argv: list[str]) -> int:
     chosen = parser.parse_args(argv)
     print_table("machine", list(machine().items()))
     failed = uvloop.run(_measure(chosen.seconds, chosen.executions))
-    print("\n".join(failed) or f"every p95 is within {OFF_MAX:.0%} of the measured one")
+    print("\n".join(failed) or f"every p95 is within {BASELINE_ERROR_MAX:.0%} of the measured one")
     return 1 if failed else 0
 
 

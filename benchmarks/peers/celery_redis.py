@@ -11,7 +11,7 @@ from benchmarks.load_client import post
 from benchmarks.peers.children import Children
 from benchmarks.peers.installed import APPS, library_path, pinned
 from benchmarks.peers.systems import Running, System, calls_by_path
-from node.process.founding import free_port
+from node.process.bootstrap import free_port
 
 
 def _start(fsync: str) -> Callable[[Path, Path], AbstractAsyncContextManager[Running]]:

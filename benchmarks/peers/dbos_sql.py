@@ -13,7 +13,7 @@ from typing import Final
 from benchmarks.peers.children import Children, as_user
 from benchmarks.peers.installed import APPS, library_path, pinned
 from benchmarks.peers.systems import Running, System, calls_by_path
-from node.process.founding import free_port
+from node.process.bootstrap import free_port
 
 USER: Final = "nobody"
 """PostgreSQL refuses to run as root."""

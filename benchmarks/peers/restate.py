@@ -14,7 +14,7 @@ from benchmarks.load_client import post
 from benchmarks.peers.children import Children
 from benchmarks.peers.installed import APPS, pinned_npm
 from benchmarks.peers.systems import Running, System, calls_by_path
-from node.process.founding import free_port
+from node.process.bootstrap import free_port
 
 ARCHITECTURES: Final = {"x86_64": "x64", "aarch64": "arm64"}
 

@@ -11,15 +11,7 @@ from benchmarks.engine_run import WAIT_S, register
 from benchmarks.load_client import post
 from benchmarks.node_under_test import running_nodes
 from benchmarks.peers.systems import Call, Running, System
-from benchmarks.workloads import (
-    Workload,
-    effectful_chain,
-    fan_out,
-    one_task,
-    pure_chain,
-    start_body,
-    waiting,
-)
+from benchmarks.workloads import Workload, effectful_chain, fan_out, one_task, pure_chain, start_body, waiting
 
 WORKLOADS = {
     workload.name: workload

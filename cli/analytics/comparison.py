@@ -8,31 +8,31 @@ from typing import Final, NamedTuple, Unpack
 
 import click
 
-from cli.analytics.asking import asked, period_options, tell_freshness, tell_if_unknown
-from cli.analytics.insights import kind_text
-from cli.analytics.showing import (
-    NOTHING,
-    counted,
+from cli.analytics.common import call_analytics, period_options, print_freshness, report_if_unknown
+from cli.analytics.formatting import (
+    NO_VALUE,
+    count_text,
     number_text,
     period_text,
     print_columns,
-    say,
+    print_line,
     seconds_text,
     share_text,
 )
-from cli.options import json_option, node_option
-from cli.output import note, print_json, some
-from thaiyyal.analytics import Answer, Period
+from cli.analytics.insights import kind_text
+from cli.common.options import json_option, node_option
+from cli.ui.output import abbreviate_list, note, print_json
+from thaiyyal.api.analytics.queries import JsonObject, Period
 
 Format = Callable[[float | None], str]
 
-_TOLD: Final = ("higher", "lower")
+_SIGNIFICANT: Final = ("higher", "lower")
 _causes_max: Final = 5
 _CAUSE_SHARE_MIN: Final = 0.05
 """Of the greatest cause. With many executions the least change can be told, and would bury what matters."""
 
 
-class Cause(NamedTuple):
+class DurationChangeCause(NamedTuple):
     """What has changed the mean execution, by so many seconds."""
 
     seconds: float
@@ -84,7 +84,7 @@ def compare_command(
     Without --versions or --periods, the last 7 days against the 7 before them; or --last against as long before it.
     A difference whose interval contains zero cannot be told.
     """
-    found = asked(
+    found = call_analytics(
         addresses, lambda analytics: analytics.compare(workflow, versions=versions, periods=periods, **period)
     )
     counts = found["a"]["executions"], found["b"]["executions"]
@@ -92,26 +92,26 @@ def compare_command(
         print_json(found)
     elif any(counts):
         print_comparison(found, everything=everything)
-    if not all(counts) and (any(counts) or not tell_if_unknown(addresses, workflow)):
+    if not all(counts) and (any(counts) or not report_if_unknown(addresses, workflow)):
         empty = [_side_text(found[side]) for side in "ab" if not found[side]["executions"]]
-        note(f"no executions {' nor '.join(empty)}; {_what_else(versions is not None)}")
-    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+        note(f"no executions {' nor '.join(empty)}; {_empty_hint(versions is not None)}")
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
-def _what_else(of_versions: bool) -> str:
+def _empty_hint(of_versions: bool) -> str:
     if of_versions:
         return "`thaiyyal-node analytics sql 'select distinct workflow, version from executions'` has the versions"
     return "try another --last, such as 1h, or --versions 1,2; `thaiyyal-node analytics workflows` says since when"
 
 
-def _side_text(side: Answer) -> str:
+def _side_text(side: JsonObject) -> str:
     period = period_text(side["since"], side["until"])
     if side["version"] is None:
         return period
     return f"of version {side['version']}" + (f" {period}" if side["since"] or side["until"] else "")
 
 
-def print_comparison(found: Answer, *, everything: bool = False) -> None:
+def print_comparison(found: JsonObject, *, everything: bool = False) -> None:
     """At least one side has executions."""
     a, b = found["a"], found["b"]
     names = ("BEFORE", "AFTER")
@@ -119,49 +119,55 @@ def print_comparison(found: Answer, *, everything: bool = False) -> None:
         names = (f"V{a['version']}", f"V{b['version']}")
     elif (a["since"] or "") > (b["since"] or ""):
         names = ("FIRST", "SECOND")
-    say(headline(found), "bold")
+    print_line(headline(found), "bold")
     causes = causes_of(found) if found["mean_s"]["verdict"] != "too_few" else []
     amounts = [_signed(seconds_text, cause.seconds) for cause in causes]
     for amount, cause in zip(amounts, causes, strict=True):
-        say(f"  {amount:>{max(map(len, amounts))}}  {cause.text}")
+        print_line(f"  {amount:>{max(map(len, amounts))}}  {cause.text}")
     if _is_mix_alone(found):
-        say("That comes from the mix, how often steps are taken; in their pace no difference can be told.")
+        print_line(
+            "That comes from the mix, how often steps are taken; in their pace no difference can be told."
+        )
     failures = found["failure_rate"]
-    if failures["verdict"] in _TOLD:
+    if failures["verdict"] in _SIGNIFICANT:
         more = "More" if failures["verdict"] == "higher" else "Fewer"
-        say(f"{more} of them fail: {_against(share_text, failures)}.", "bold")
-    say("")
+        print_line(f"{more} of them fail: {_against(share_text, failures)}.", "bold")
+    print_line("")
     for name, side in zip(names, (a, b), strict=True):
         label = name.lower().ljust(max(map(len, names)))
-        say(f"{label}  {counted(side['executions'], 'execution')} {_side_text(side)}")
+        print_line(f"{label}  {count_text(side['executions'], 'execution')} {_side_text(side)}")
     if a["executions"] and b["executions"]:
-        say("")
+        print_line("")
         _print_figures(found, names, everything=everything)
 
 
-def _is_mix_alone(found: Answer) -> bool:
+def _is_mix_alone(found: JsonObject) -> bool:
     """More big orders are no slower version."""
     verdict, split = found["mean_s"]["verdict"], found["split"]
-    if verdict not in _TOLD or split["mix"]["verdict"] != verdict or split["slower"]["verdict"] in _TOLD:
+    if (
+        verdict not in _SIGNIFICANT
+        or split["mix"]["verdict"] != verdict
+        or split["slower"]["verdict"] in _SIGNIFICANT
+    ):
         return False
     return bool(abs(split["mix"]["difference"]) > abs(found["mean_s"]["difference"]) / 2)
 
 
-def headline(found: Answer) -> str:
+def headline(found: JsonObject) -> str:
     """The answer in a sentence."""
     mean, name = found["mean_s"], found["workflow"]
     if found["a"]["version"] != found["b"]["version"]:
         name = f"version {found['b']['version']} of {name}"
     if mean["verdict"] == "too_few":
         return f"{found['workflow']}: {mean['text']}."
-    if mean["verdict"] not in _TOLD:
+    if mean["verdict"] not in _SIGNIFICANT:
         return f"{name}: {mean['text']} in the mean, {_against(seconds_text, mean)}."
     word = "slower" if mean["verdict"] == "higher" else "faster"
     part = f" ({mean['difference'] / mean['a'] * 100:+,.0f} %)" if mean["a"] else ""
     return f"{name} is {word}: a mean of {_against(seconds_text, mean)}{part}."
 
 
-def causes_of(found: Answer) -> list[Cause]:
+def causes_of(found: JsonObject) -> list[DurationChangeCause]:
     """The greatest first. A step is named where a change of it can be told, and executions have waited for it."""
     causes, alone = [], []
     for step in found["steps"]:
@@ -169,35 +175,41 @@ def causes_of(found: Answer) -> list[Cause]:
             alone.append(f"{step['step']} is {'gone' if step['attempts_a'] else 'new'}")
             continue
         time, often = step["time_per_attempt_s"], step["attempts_per_execution"]
-        said = [f"an attempt takes {_against(seconds_text, time)}"] if _is_pace_news(step) else []
-        if often["verdict"] in _TOLD:
-            said.append(f"attempts in an execution: {_against(number_text, often)}")
-        if said:
-            causes.append(Cause(step["slower_s"] + step["mix_s"], f"{step['step']}: {'; '.join(said)}"))
-        elif found["mean_s"]["verdict"] in _TOLD:  # it is as before, and one beside it is not
+        details = (
+            [f"an attempt takes {_against(seconds_text, time)}"] if _is_pace_change_relevant(step) else []
+        )
+        if often["verdict"] in _SIGNIFICANT:
+            details.append(f"attempts in an execution: {_against(number_text, often)}")
+        if details:
+            causes.append(
+                DurationChangeCause(step["slower_s"] + step["mix_s"], f"{step['step']}: {'; '.join(details)}")
+            )
+        elif found["mean_s"]["verdict"] in _SIGNIFICANT:  # it is as before, and one beside it is not
             how = "more" if step["mix_s"] > 0 else "less"
-            causes.append(Cause(step["mix_s"], f"{step['step']}: executions wait {how} for it"))
+            causes.append(DurationChangeCause(step["mix_s"], f"{step['step']}: executions wait {how} for it"))
     split = found["split"]
     if alone:
-        causes.append(Cause(split["other_steps_s"], some(alone)))
-    if found["mean_s"]["verdict"] in _TOLD:
-        causes.append(Cause(split["outside_steps_s"], "outside of steps: executions wait as a whole"))
+        causes.append(DurationChangeCause(split["other_steps_s"], abbreviate_list(alone)))
+    if found["mean_s"]["verdict"] in _SIGNIFICANT:
+        causes.append(
+            DurationChangeCause(split["outside_steps_s"], "outside of steps: executions wait as a whole")
+        )
     causes.sort(key=lambda cause: -abs(cause.seconds))
     greatest = max(abs(each) for each in (found["mean_s"]["difference"], *(c.seconds for c in causes)))
     return [cause for cause in causes[:_causes_max] if abs(cause.seconds) > greatest * _CAUSE_SHARE_MIN]
 
 
-def _is_pace_news(step: Answer) -> bool:
+def _is_pace_change_relevant(step: JsonObject) -> bool:
     """Beside a loop with many more items, that each takes a little longer is not the news."""
-    is_told = step["time_per_attempt_s"]["verdict"] in _TOLD
-    return is_told and abs(step["slower_s"]) >= abs(step["mix_s"]) * _CAUSE_SHARE_MIN
+    is_significant = step["time_per_attempt_s"]["verdict"] in _SIGNIFICANT
+    return is_significant and abs(step["slower_s"]) >= abs(step["mix_s"]) * _CAUSE_SHARE_MIN
 
 
-def _against(text: Format, difference: Answer) -> str:
+def _against(text: Format, difference: JsonObject) -> str:
     return f"{text(difference['b'])}, against {text(difference['a'])}"
 
 
-def _print_figures(found: Answer, names: Sequence[str], *, everything: bool) -> None:
+def _print_figures(found: JsonObject, names: Sequence[str], *, everything: bool) -> None:
     rows = [
         _row("mean", seconds_text, found["mean_s"]),
         _row("median", seconds_text, found["median_s"]),
@@ -207,7 +219,8 @@ def _print_figures(found: Answer, names: Sequence[str], *, everything: bool) -> 
     rows[1:1] = [
         _row(f"  {kind_text(kind['kind'])}", seconds_text, kind["mean_s"])
         for kind in found["kinds"]
-        if everything or (kind["mean_s"]["verdict"] in _TOLD and abs(kind["mean_s"]["difference"]) >= least_s)
+        if everything
+        or (kind["mean_s"]["verdict"] in _SIGNIFICANT and abs(kind["mean_s"]["difference"]) >= least_s)
     ]
     if everything and found["split"] is not None:
         rows.append(_row("mean, by the pace of steps", seconds_text, found["split"]["slower"]))
@@ -221,9 +234,9 @@ def _print_figures(found: Answer, names: Sequence[str], *, everything: bool) -> 
         note("--all has the figures of each step")
 
 
-def _row(label: str, text: Format, difference: Answer) -> tuple[str, ...]:
+def _row(label: str, text: Format, difference: JsonObject) -> tuple[str, ...]:
     interval = "too few to tell" if difference["verdict"] == "too_few" else difference["text"]
-    if difference["verdict"] in _TOLD:
+    if difference["verdict"] in _SIGNIFICANT:
         interval = f"{_signed(text, difference['low'])} to {_signed(text, difference['high'])}"
     return (
         label,
@@ -235,7 +248,7 @@ def _row(label: str, text: Format, difference: Answer) -> tuple[str, ...]:
 
 
 def _signed(text: Format, value: float | None) -> str:
-    return NOTHING if value is None else ("+" if value > 0 else "") + text(value)
+    return NO_VALUE if value is None else ("+" if value > 0 else "") + text(value)
 
 
 COMMANDS: Final = (compare_command,)

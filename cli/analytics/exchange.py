@@ -13,12 +13,12 @@ from typing import Any, BinaryIO, Final
 
 import click
 
-from cli import exits
-from cli.analytics.asking import tell_if_unknown, warn_of_gaps, warn_of_withheld
-from cli.held import held_options
-from cli.options import Group, json_option, node_option
-from cli.output import age_text, note, one_line, print_json, print_table, size_text
-from cli.questions import ask
+from cli.analytics.common import report_if_unknown, warn_of_gaps, warn_of_withheld
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
 from thaiyyal.client import RetrySettings
 
 upload_bytes_max: Final = 256 * 1024 * 1024
@@ -31,7 +31,7 @@ _FORMATS: Final = {
     ".jsonocel": "ocel",
     ".ocel": "ocel",
 }
-_WAITS_FOR_EXPORT: Final = RetrySettings(answer_timeout_s=200.0)
+_EXPORT_RETRY: Final = RetrySettings(answer_timeout_s=200.0)
 _GZIP: Final = b"\x1f\x8b"
 
 
@@ -75,33 +75,33 @@ def export_command(
         )
     if chosen == "parquet" and output is None and sys.stdout.isatty():
         raise exits.Stop("Parquet is not for a terminal; give --output FILE", exits.USAGE)
-    with _written(output) as out:
+    with _open_output(output) as out:
 
-        def write(piece: bytes) -> None:
+        def write(chunk: bytes) -> None:
             try:
-                out.write(piece)
+                out.write(chunk)
             except OSError as error:  # the client would take it for one of the network
-                raise _Unwritten(error) from error
+                raise _OutputError(error) from error
 
-        exported = ask(
+        exported = call_node(
             addresses,
             lambda client: client.analytics.export(write, workflow, format=chosen, **options),
-            retry=_WAITS_FOR_EXPORT,
+            retry=_EXPORT_RETRY,
         )
     counts = ", ".join(f"{count:,} {what}" for what, count in exported.counts.items())
     note(f"{counts}, {size_text(exported.bytes)}; complete until {exported.complete_until}")
     warn_of_gaps(exported.gaps)
     warn_of_withheld(exported.withheld)
-    if not any(exported.counts.values()) and not (workflow and tell_if_unknown(addresses, workflow)):
+    if not any(exported.counts.values()) and not (workflow and report_if_unknown(addresses, workflow)):
         note("nothing has ended in this period: try a longer --last")
 
 
-class _Unwritten(Exception):
+class _OutputError(Exception):
     """Its cause is an OSError."""
 
 
 @contextlib.contextmanager
-def _written(output: Path | None) -> Iterator[BinaryIO]:
+def _open_output(output: Path | None) -> Iterator[BinaryIO]:
     try:
         if output is None:
             yield sys.stdout.buffer
@@ -117,8 +117,8 @@ def _written(output: Path | None) -> Iterator[BinaryIO]:
                 part.replace(output)
             finally:
                 part.unlink(missing_ok=True)
-    except (OSError, _Unwritten) as error:
-        cause = error.args[0] if isinstance(error, _Unwritten) else error
+    except (OSError, _OutputError) as error:
+        cause = error.args[0] if isinstance(error, _OutputError) else error
         if isinstance(cause, BrokenPipeError):
             raise cause from None
         raise exits.Stop(f"{output or 'standard output'}: {cause.strerror or cause}", exits.NOT_OK) from None
@@ -128,14 +128,14 @@ def _written(output: Path | None) -> Iterator[BinaryIO]:
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--name", metavar="NAME", help="The tables call it log/NAME. Else by the file's name.")
 @click.option("--replace", is_flag=True, help="In the place of another log of this name.")
-@held_options
+@change_request_options
 @node_option
 @json_option
 def import_command(file: str, name: str | None, replace: bool, addresses: list[str], as_json: bool) -> None:
     """Read a foreign event log, FILE.xes or FILE.xes.gz, under a name of its own."""
     chosen = name or _name_of(file)
-    content = _packed(file)
-    log = ask(addresses, lambda client: client.analytics.import_log(chosen, content, replace=replace))
+    content = _read_compressed(file)
+    log = call_node(addresses, lambda client: client.analytics.import_log(chosen, content, replace=replace))
     if as_json:
         print_json(asdict(log))
         return
@@ -153,25 +153,25 @@ def _name_of(file: str) -> str:
     return name
 
 
-def _packed(file: str) -> bytes:
+def _read_compressed(file: str) -> bytes:
     """XES shrinks to a twentieth."""
     content = bytearray()
     try:
         with click.open_file(file, "rb") as source:
-            piece = source.read(1 << 20)
-            packer = None if piece.startswith(_GZIP) else zlib.compressobj(1, wbits=31)
-            while piece:
-                content += piece if packer is None else packer.compress(piece)
+            chunk = source.read(1 << 20)
+            compressor = None if chunk.startswith(_GZIP) else zlib.compressobj(1, wbits=31)
+            while chunk:
+                content += chunk if compressor is None else compressor.compress(chunk)
                 if len(content) > upload_bytes_max:
                     text = f"{file} has more than {size_text(upload_bytes_max)} when it is packed"
                     raise exits.Stop(f"{text} (limit: upload_bytes_max); split the log", exits.USAGE)
-                piece = source.read(1 << 20)
+                chunk = source.read(1 << 20)
     except OSError as error:
         raise exits.Stop(f"{file}: {error.strerror}", exits.USAGE) from None
-    return bytes(content + (b"" if packer is None else packer.flush()))
+    return bytes(content + (b"" if compressor is None else compressor.flush()))
 
 
-logs_command = Group("logs", help="The event logs that were imported: list, delete.")
+logs_command = CommandGroup("logs", help="The event logs that were imported: list, delete.")
 
 
 @logs_command.command("list")
@@ -179,7 +179,7 @@ logs_command = Group("logs", help="The event logs that were imported: list, dele
 @json_option
 def list_logs_command(addresses: list[str], as_json: bool) -> None:
     """The imported logs."""
-    logs = ask(addresses, lambda client: client.analytics.logs())
+    logs = call_node(addresses, lambda client: client.analytics.logs())
     if as_json:
         print_json({"logs": [asdict(log) for log in logs]})
     elif not logs:
@@ -196,11 +196,11 @@ def list_logs_command(addresses: list[str], as_json: bool) -> None:
 
 @logs_command.command("delete")
 @click.argument("name")
-@held_options
+@change_request_options
 @node_option
 def delete_log_command(name: str, addresses: list[str]) -> None:
     """Delete an imported log, with its rows."""
-    ask(addresses, lambda client: client.analytics.delete_log(name))
+    call_node(addresses, lambda client: client.analytics.delete_log(name))
     note(f"the log {one_line(name)} is deleted")
 
 
@@ -217,23 +217,37 @@ def sync_command(directory: Path, addresses: list[str], as_json: bool, **wishes:
 
     Run it again to bring the copy up to date; it may be interrupted at any time.
     """
-    from cli.analytics.syncing import Wishes, sync
+    from cli.analytics.directory_sync import DirectorySyncOptions, sync
 
     try:
-        done = ask(addresses, lambda client: sync(client.analytics, directory, Wishes(**wishes), note))
+        done = call_node(
+            addresses, lambda client: sync(client.analytics, directory, DirectorySyncOptions(**wishes), note)
+        )
     except OSError as error:
         raise exits.Stop(f"{error.filename or directory}: {error.strerror or error}", exits.NOT_OK) from None
-    valid = done.valid
-    size = sum(entry.bytes for entry in valid.files)
+    manifest = done.manifest
+    size = sum(entry.bytes for entry in manifest.files)
     if as_json:
-        counts = {"files": len(valid.files), "bytes": size, "fetched": done.fetched, "removed": done.removed}
-        print_json({**counts, "complete_until": valid.complete_until, "gaps": valid.gaps, "node": valid.node})
+        counts = {
+            "files": len(manifest.files),
+            "bytes": size,
+            "fetched": done.fetched,
+            "removed": done.removed,
+        }
+        print_json(
+            {
+                **counts,
+                "complete_until": manifest.complete_until,
+                "gaps": manifest.gaps,
+                "node": manifest.node,
+            }
+        )
         return
     note(
-        f"{directory} has {len(valid.files):,} files, {size_text(size)}; complete until {valid.complete_until}. "
+        f"{directory} has {len(manifest.files):,} files, {size_text(size)}; complete until {manifest.complete_until}. "
         f"Fetched {done.fetched:,} ({size_text(done.fetched_bytes)}), removed {done.removed:,}"
     )
-    warn_of_gaps(valid.gaps)
+    warn_of_gaps(manifest.gaps)
 
 
 COMMANDS: Final = (export_command, import_command, logs_command, sync_command)

@@ -9,24 +9,24 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Final
 
-from cli.analytics.asking import gap_text
-from cli.analytics.goals import notify_problem, state_of
-from cli.analytics.showing import counted, seconds_text, share_text
-from cli.findings import Finding, Verdict
-from cli.output import one_line, some
-from thaiyyal.analytics import Answer
+from cli.analytics.common import gap_text
+from cli.analytics.formatting import count_text, seconds_text, share_text
+from cli.analytics.slos import notify_problem, slo_state
+from cli.doctor.findings import HealthFinding, Verdict
+from cli.ui.output import abbreviate_list, one_line
+from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.client import ApiError, Client, ClientError
 
-behind_warn: Final = timedelta(minutes=5)  # rows are taken over every few seconds
+lag_warn: Final = timedelta(minutes=5)  # rows are taken over every few seconds
 gap_warn: Final = timedelta(days=7)
 """A gap that cannot be closed stays as long as the tables: after a week it is known, and no illness."""
-_STATUS_S: Final = 5.0  # a node waits 3 s for a voter
-_GOALS_S: Final = 8.0
-_TABLES: Final = "analytics"
-_GOALS: Final = "goals"
+_STATUS_TIMEOUT_S: Final = 5.0  # a node waits 3 s for a voter
+_SLOS_TIMEOUT_S: Final = 8.0
+_TABLES_CHECK: Final = "analytics"
+_SLOS_CHECK: Final = "goals"
 _STATUS: Final = "`thaiyyal-node analytics status`"
 _CLOSES: Final = f"It closes by itself: {_STATUS} shows how far that is."
-_ABOUT_GAPS: Final = {
+_GAP_ADVICE: Final = {
     "taking_over": _CLOSES,
     "copying": f"{_CLOSES} The other voters have to be up.",
     "not_taken": "Unless another voter has them, they are lost to the tables. The node's log says what has held the "
@@ -35,39 +35,39 @@ _ABOUT_GAPS: Final = {
     "disk": "They do not come back. To keep more, raise analytics_bytes_max, or keep a copy: "
     "`thaiyyal-node analytics sync DIRECTORY`.",
 }
-_NO_ILLNESS: Final = ("taking_over", "copying", "disk")
+_EXPECTED_GAP_REASONS: Final = ("taking_over", "copying", "disk")
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class AnalyticsHealth:
     """`uncounted`: why it is not known how the goals stand."""
 
-    voters: Sequence[Answer] = ()
-    goals: Sequence[Answer] = ()
-    uncounted: str = ""
+    voters: Sequence[JsonObject] = ()
+    slos: Sequence[JsonObject] = ()
+    slo_error: str = ""
 
 
-async def gather(client: Client) -> Heard:
+async def gather(client: Client) -> AnalyticsHealth:
     """Who may not see them, or asks a node of an earlier release, is told nothing. A node starts a process for this
     only where there are goals."""
     try:
-        async with asyncio.timeout(_STATUS_S):
+        async with asyncio.timeout(_STATUS_TIMEOUT_S):
             voters = await client.analytics.status()
     except (ClientError, TimeoutError):
         voters = ()
     try:
-        async with asyncio.timeout(_GOALS_S):
-            return Heard(voters, (await _goals(client, all_tenants=bool(voters)))["items"])
+        async with asyncio.timeout(_SLOS_TIMEOUT_S):
+            return AnalyticsHealth(voters, (await _fetch_slos(client, all_tenants=bool(voters)))["items"])
     except TimeoutError:
-        return Heard(voters, uncounted=f"they were not counted within {_GOALS_S:g} s")
+        return AnalyticsHealth(voters, slo_error=f"they were not counted within {_SLOS_TIMEOUT_S:g} s")
     except ApiError as error:
         is_absent = error.status in (401, 403, 404, 405, 409)
-        return Heard(voters, uncounted="" if is_absent else error.detail or error.title)
+        return AnalyticsHealth(voters, slo_error="" if is_absent else error.detail or error.title)
     except ClientError as error:
-        return Heard(voters, uncounted=str(error))
+        return AnalyticsHealth(voters, slo_error=str(error))
 
 
-async def _goals(client: Client, *, all_tenants: bool) -> Answer:
+async def _fetch_slos(client: Client, *, all_tenants: bool) -> JsonObject:
     try:
         return await client.analytics.goals(all_tenants=all_tenants)
     except ApiError as error:
@@ -76,81 +76,92 @@ async def _goals(client: Client, *, all_tenants: bool) -> Answer:
     return await client.analytics.goals()
 
 
-def findings(heard: Heard, now: datetime, expected: Collection[str]) -> list[Finding]:
+def findings(health: AnalyticsHealth, now: datetime, expected: Collection[str]) -> list[HealthFinding]:
     """`expected`: the nodes that have to answer. Those that are down, or of another release, have checks of their
     own."""
-    voters = [voter for voter in heard.voters if voter["is_heard"] or voter["node"] in expected]
-    found = of_goals(heard.goals) + of_voters(voters, now)
-    if heard.uncounted:
+    voters = [voter for voter in health.voters if voter["is_heard"] or voter["node"] in expected]
+    found = check_slos(health.slos) + check_voters(voters, now)
+    if health.slo_error:
         advice = "Ask for them alone: `thaiyyal-node analytics goal`."
-        found.insert(0, Finding(_GOALS, "unknown", one_line(f"not known: {heard.uncounted}"), advice))
+        found.insert(
+            0, HealthFinding(_SLOS_CHECK, "unknown", one_line(f"not known: {health.slo_error}"), advice)
+        )
     return found
 
 
-def of_goals(goals: Sequence[Answer]) -> list[Finding]:
+def check_slos(slos: Sequence[JsonObject]) -> list[HealthFinding]:
     """One for each kind of trouble, or one that there is none."""
     found = []
-    if burning := [goal for goal in goals if state_of(goal) == "burning"]:
-        goal = burning[0]
-        text = f"{_name(goal)} burns: {_burn(goal)}{_also(burning)}"
+    if burning := [slo for slo in slos if slo_state(slo) == "burning"]:
+        slo = burning[0]
+        text = f"{_name(slo)} burns: {_burn(slo)}{_also(burning)}"
         advice = (
-            f"`{_command(goal, 'goal show', goal['name'])}` says how it is missed, and "
-            f"`{_command(goal, 'compare', goal['workflow'])} --last 1h` what has changed."
+            f"`{_command(slo, 'goal show', slo['name'])}` says how it is missed, and "
+            f"`{_command(slo, 'compare', slo['workflow'])} --last 1h` what has changed."
         )
-        found.append(Finding(_GOALS, "warn", text, advice))
-    if untold := [goal for goal in goals if notify_problem(goal)]:
-        text = f"nobody is told of {_name(untold[0])}: {notify_problem(untold[0])}{_also(untold)}"
+        found.append(HealthFinding(_SLOS_CHECK, "warn", text, advice))
+    if unnotified := [slo for slo in slos if notify_problem(slo)]:
+        text = f"nobody is told of {_name(unnotified[0])}: {notify_problem(unnotified[0])}{_also(unnotified)}"
         advice = "Mend that, or put the goal with another --notify; it is tried again while the breach lasts."
-        found.append(Finding(_GOALS, "warn", text, advice))
-    if missed := [goal for goal in goals if state_of(goal) == "missed"]:
-        goal = missed[0]
-        met = share_text(goal["standing"]["share"])
-        text = f"{_name(goal)} does not burn, but its budget is spent: {met} have met it{_also(missed)}"
-        advice = f"It comes back as the misses grow old: `{_command(goal, 'goal show', goal['name'])}`."
-        found.append(Finding(_GOALS, "warn", text, advice))
-    if goals and not found:
-        found.append(Finding(_GOALS, "ok", f"{counted(len(goals), 'goal')}, and none burns"))
+        found.append(HealthFinding(_SLOS_CHECK, "warn", text, advice))
+    if missed := [slo for slo in slos if slo_state(slo) == "missed"]:
+        slo = missed[0]
+        met = share_text(slo["standing"]["share"])
+        text = f"{_name(slo)} does not burn, but its budget is spent: {met} have met it{_also(missed)}"
+        advice = f"It comes back as the misses grow old: `{_command(slo, 'goal show', slo['name'])}`."
+        found.append(HealthFinding(_SLOS_CHECK, "warn", text, advice))
+    if slos and not found:
+        found.append(HealthFinding(_SLOS_CHECK, "ok", f"{count_text(len(slos), 'goal')}, and none burns"))
     return found
 
 
-def _name(goal: Answer) -> str:
-    return str(goal["name"] if goal["tenant"] == "default" else f"{goal['tenant']}/{goal['name']}")
+def _name(slo: JsonObject) -> str:
+    return str(slo["name"] if slo["tenant"] == "default" else f"{slo['tenant']}/{slo['name']}")
 
 
-def _command(goal: Answer, verb: str, name: str) -> str:
-    tenant = "" if goal["tenant"] == "default" else f"THAIYYAL_TENANT={goal['tenant']} "
+def _command(slo: JsonObject, verb: str, name: str) -> str:
+    tenant = "" if slo["tenant"] == "default" else f"THAIYYAL_TENANT={slo['tenant']} "
     return f"{tenant}thaiyyal-node analytics {verb} {name}"
 
 
-def _also(goals: Sequence[Answer]) -> str:
-    return f" (also {some(map(_name, goals[1:]))})" if goals[1:] else ""
+def _also(slos: Sequence[JsonObject]) -> str:
+    return f" (also {abbreviate_list(map(_name, slos[1:]))})" if slos[1:] else ""
 
 
-def _burn(goal: Answer) -> str:
-    for burn in goal["standing"]["burns"]:
+def _burn(slo: JsonObject) -> str:
+    for burn in slo["standing"]["burns"]:
         if burn["burning"]:
             long = burn["long"]
-            return f"{long['missed']:,} of {counted(long['executions'], 'execution')} missed it within {long['window']}"
+            return (
+                f"{long['missed']:,} of {count_text(long['executions'], 'execution')} "
+                f"missed it within {long['window']}"
+            )
     return "it has recovered, and its breach ends after 10 quiet minutes"
 
 
-def of_voters(voters: Sequence[Answer], now: datetime, *, all_gaps: bool = False) -> list[Finding]:
+def check_voters(
+    voters: Sequence[JsonObject], now: datetime, *, all_gaps: bool = False
+) -> list[HealthFinding]:
     """What is wrong with their tables. Of the gaps for one reason the newest is named, unless `all_gaps`."""
-    return [found for voter in voters for found in _of_voter(voter, now)] + _of_gaps(voters, now, all_gaps)
+    return [found for voter in voters for found in _check_voter(voter, now)] + _check_gaps(
+        voters, now, all_gaps
+    )
 
 
-def _of_voter(voter: Answer, now: datetime) -> list[Finding]:
+def _check_voter(voter: JsonObject, now: datetime) -> list[HealthFinding]:
     node, problem = voter["node"], one_line(voter["problem"] or "")
     if not voter["is_heard"]:
         advice = "Other voters answer meanwhile. If the node is up, look into its log."
-        return [Finding(_TABLES, "warn", f"{node} does not say how its tables are: {problem}", advice)]
+        return [
+            HealthFinding(_TABLES_CHECK, "warn", f"{node} does not say how its tables are: {problem}", advice)
+        ]
     found = []
-    behind = now - datetime.fromisoformat(voter["complete_until"])
-    is_behind = behind > behind_warn and voter["untaken"]
+    lag = now - datetime.fromisoformat(voter["complete_until"])
+    is_behind = lag > lag_warn and voter["untaken"]
     if problem or is_behind:
-        waiting = f"{counted(voter['untaken'], 'execution')} to take over"
+        waiting = f"{count_text(voter['untaken'], 'execution')} to take over"
         state = (
-            f"are {seconds_text(behind.total_seconds())} behind, with {waiting}"
+            f"are {seconds_text(lag.total_seconds())} behind, with {waiting}"
             if is_behind
             else "have a problem"
         )
@@ -159,26 +170,30 @@ def _of_voter(voter: Answer, now: datetime) -> list[Finding]:
             "rows are lost only when they have waited for twice history_keep_s."
         )
         text = f"the tables of {node} {state}" + (f": {problem}" if problem else "")
-        found.append(Finding(_TABLES, "warn", text, advice))
-    for is_mended in (False, True):
-        if files := [each["file"] for each in voter["damaged"] if each["is_mended"] == is_mended]:
-            found.append(_damaged(node, files, is_mended=is_mended))
+        found.append(HealthFinding(_TABLES_CHECK, "warn", text, advice))
+    for is_repaired in (False, True):
+        if files := [each["file"] for each in voter["damaged"] if each["is_mended"] == is_repaired]:
+            found.append(_damaged(node, files, is_repaired=is_repaired))
     return found
 
 
-def _damaged(node: str, files: Sequence[str], *, is_mended: bool) -> Finding:
-    text = one_line(f"{node} has set aside {counted(len(files), 'damaged file')}: {some(files)}")
-    if is_mended:
-        return Finding(_TABLES, "unknown", f"{text}; the rows are back", "Have a look at its disk.")
+def _damaged(node: str, files: Sequence[str], *, is_repaired: bool) -> HealthFinding:
+    text = one_line(
+        f"{node} has set aside {count_text(len(files), 'damaged file')}: {abbreviate_list(files)}"
+    )
+    if is_repaired:
+        return HealthFinding(
+            _TABLES_CHECK, "unknown", f"{text}; the rows are back", "Have a look at its disk."
+        )
     advice = (
         "Have a look at its disk. The rows are made again from its history, or copied from another voter; "
         "where neither has them, answers name the gap."
     )
-    return Finding(_TABLES, "warn", f"{text}; the rows are not back yet", advice)
+    return HealthFinding(_TABLES_CHECK, "warn", f"{text}; the rows are not back yet", advice)
 
 
-def _of_gaps(voters: Sequence[Answer], now: datetime, all_gaps: bool) -> list[Finding]:
-    by_reason: dict[str, dict[str, tuple[Answer, list[str]]]] = defaultdict(dict)
+def _check_gaps(voters: Sequence[JsonObject], now: datetime, all_gaps: bool) -> list[HealthFinding]:
+    by_reason: dict[str, dict[str, tuple[JsonObject, list[str]]]] = defaultdict(dict)
     for voter in voters:
         for gap in voter["gaps"]:
             if all_gaps or gap["why"] != "damaged":  # the file is named
@@ -186,10 +201,14 @@ def _of_gaps(voters: Sequence[Answer], now: datetime, all_gaps: bool) -> list[Fi
     found = []
     for why, gaps in by_reason.items():
         newest_first = sorted(gaps.values(), key=lambda each: each[0]["until"], reverse=True)
-        more = f" (and {counted(len(gaps) - 1, 'older gap')})" if len(gaps) > 1 and not all_gaps else ""
+        more = f" (and {count_text(len(gaps) - 1, 'older gap')})" if len(gaps) > 1 and not all_gaps else ""
         for gap, nodes in newest_first if all_gaps else newest_first[:1]:
-            is_known = why in _NO_ILLNESS or now - datetime.fromisoformat(gap["until"]) > gap_warn
+            is_known = why in _EXPECTED_GAP_REASONS or now - datetime.fromisoformat(gap["until"]) > gap_warn
             verdict: Verdict = "unknown" if is_known else "warn"
-            advice = _ABOUT_GAPS.get(why, "Answers name the gap while it lasts.")
-            found.append(Finding(_TABLES, verdict, f"on {some(nodes)} {gap_text(gap)}{more}", advice))
+            advice = _GAP_ADVICE.get(why, "Answers name the gap while it lasts.")
+            found.append(
+                HealthFinding(
+                    _TABLES_CHECK, verdict, f"on {abbreviate_list(nodes)} {gap_text(gap)}{more}", advice
+                )
+            )
     return found

@@ -8,21 +8,27 @@ from typing import Final, Unpack
 
 import click
 
-from cli.analytics.asking import asked, period_options, tell_freshness, tell_if_unknown, tell_why_empty
-from cli.analytics.showing import (
-    NOTHING,
-    counted,
+from cli.analytics.common import (
+    call_analytics,
+    explain_empty_result,
+    period_options,
+    print_freshness,
+    report_if_unknown,
+)
+from cli.analytics.formatting import (
+    NO_VALUE,
+    count_text,
     period_text,
     print_columns,
+    print_line,
     print_list,
-    say,
     seconds_text,
     share_text,
 )
-from cli.hints import again
-from cli.options import json_option, node_option
-from cli.output import note, one_line, print_json
-from thaiyyal.analytics import Answer, Period
+from cli.common.options import json_option, node_option
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import note, one_line, print_json
+from thaiyyal.api.analytics.queries import JsonObject, Period
 
 KINDS: Final = {
     "queued": "waiting for a worker",
@@ -41,9 +47,9 @@ def kind_text(kind: str) -> str:
     return KINDS.get(kind, kind)
 
 
-def _heading(found: Answer) -> str:
+def _heading(found: JsonObject) -> str:
     version = f", version {found['version']}" if found["version"] else ""
-    count = counted(found["executions"], "execution")
+    count = count_text(found["executions"], "execution")
     return f"{found['workflow']}{version}: {count} {period_text(found['since'], found['until'])}"
 
 
@@ -61,23 +67,23 @@ def time_command(
     Only what executions waited for counts, their critical path: steps that run side by side do not count twice, and
     the lines of each table add up to the mean.
     """
-    found = asked(addresses, lambda analytics: analytics.time(workflow, **period))
+    found = call_analytics(addresses, lambda analytics: analytics.time(workflow, **period))
     if as_json:
         print_json(found)
     elif found["executions"]:
         print_time(found, limit)
     if not found["executions"]:
-        tell_why_empty(addresses, workflow, period)
+        explain_empty_result(addresses, workflow, period)
     if found["sampled"]:
         note(one_line(found["sampled"]["text"]))
-    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
-def print_time(found: Answer, limit: int) -> None:
+def print_time(found: JsonObject, limit: int) -> None:
     """Of at least one execution."""
-    say(_heading(found) + (f", {found['failed']:,} failed" if found["failed"] else ""), "bold")
-    say(", ".join(f"{name} {seconds_text(found[f'{name}_s'])}" for name in ("mean", "median", "p95")))
-    say("")
+    print_line(_heading(found) + (f", {found['failed']:,} failed" if found["failed"] else ""), "bold")
+    print_line(", ".join(f"{name} {seconds_text(found[f'{name}_s'])}" for name in ("mean", "median", "p95")))
+    print_line("")
     kinds = [
         (kind_text(k["kind"]), seconds_text(k["mean_s"]), share_text(k["share"])) for k in found["kinds"]
     ]
@@ -88,20 +94,20 @@ def print_time(found: Answer, limit: int) -> None:
         fields = ("mean_s", "share", "attempts", "failures", *(f"{kind}_s" for kind in KINDS))
         sums = {field: sum(step[field] for step in rest) for field in fields}
         counts = f"{sums['attempts']:,}", f"{sums['failures']:,}"
-        rows.append((f"({counted(len(rest), 'more step')})", *_spent(sums), *counts))
+        rows.append((f"({count_text(len(rest), 'more step')})", *_spent(sums), *counts))
     if found["outside_steps"]["mean_s"]:
         rows.append(("(outside of steps)", *_spent(found["outside_steps"]), "", ""))
     if rows:
-        say("")
+        print_line("")
         headings = ("STEP", "MEAN", "SHARE", "MOSTLY", "ATTEMPTS", "FAILED")
         print_columns(headings, rows, left=(0, 3), drops=("ATTEMPTS", "FAILED", "SHARE"))
-    say("")
+    print_line("")
     slowest = found["slowest"][:_slowest_shown_max]
     took = [(each["id"], seconds_text(each["duration_s"]), each["status"]) for each in slowest]
     print_columns(("SLOWEST", "DURATION", "STATUS"), took, left=(0, 2))
 
 
-def _spent(part: Answer) -> tuple[str, str, str]:
+def _spent(part: JsonObject) -> tuple[str, str, str]:
     mostly = max(KINDS, key=lambda kind: part[f"{kind}_s"])
     words = KINDS[mostly] if part["mean_s"] else "never waited for"
     return seconds_text(part["mean_s"]), share_text(part["share"]), words
@@ -127,41 +133,43 @@ def paths_command(
 
     Steps stand in the order in which they began; one of a loop stands once, with how often: `item ×3–40`.
     """
-    found = asked(addresses, lambda analytics: analytics.paths(workflow, limit=limit, **period))
+    found = call_analytics(addresses, lambda analytics: analytics.paths(workflow, limit=limit, **period))
     if as_json:
         print_json(found)
     elif found["executions"]:
         print_paths(found)
     if not found["executions"]:
-        tell_why_empty(addresses, workflow, period)
+        explain_empty_result(addresses, workflow, period)
     elif not as_json and found["rare"]["variants"] and len(found["variants"]) == limit < _variants_max:
         more = min(_variants_max, limit + found["rare"]["variants"])
-        note(f"the rare ones too: {again('--limit', str(more))}")
+        note(f"the rare ones too: {repeat_command_with('--limit', str(more))}")
     if not found["are_quantiles_exact"]:
         note("median and p95 are approximate; those of a shorter period are exact")
-    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
-def print_paths(found: Answer) -> None:
+def print_paths(found: JsonObject) -> None:
     """Of at least one execution."""
     rare = found["rare"]
     if sys.stdout.isatty():
-        say(f"{_heading(found)}, {counted(len(found['variants']) + rare['variants'], 'path')}", "bold")
+        print_line(
+            f"{_heading(found)}, {count_text(len(found['variants']) + rare['variants'], 'path')}", "bold"
+        )
     rows = [
         (*_taken(each), seconds_text(each["median_s"]), seconds_text(each["p95_s"]), path_text(each))
         for each in found["variants"]
     ]
     if rare["variants"]:
-        text = f"({counted(rare['variants'], 'rare path')}, mean {seconds_text(rare['mean_s'])})"
-        rows.append((*_taken(rare), NOTHING, NOTHING, text))
+        text = f"({count_text(rare['variants'], 'rare path')}, mean {seconds_text(rare['mean_s'])})"
+        rows.append((*_taken(rare), NO_VALUE, NO_VALUE, text))
     print_list(("COUNT", "SHARE", "FAILED", "MEDIAN", "P95", "PATH"), rows, left=(5,), drops=("P95", "SHARE"))
 
 
-def _taken(some: Answer) -> tuple[str, str, str]:
-    return str(some["executions"]), share_text(some["share"]), str(some["failed"])
+def _taken(variant: JsonObject) -> tuple[str, str, str]:
+    return str(variant["executions"]), share_text(variant["share"]), str(variant["failed"])
 
 
-def path_text(variant: Answer) -> str:
+def path_text(variant: JsonObject) -> str:
     """`check > item ×3–40 > pay`. In a log an activity may follow itself."""
     loops = {loop["step"]: (loop["min"], loop["max"]) for loop in variant["loops"]}
     parts = []
@@ -194,35 +202,37 @@ def anomalies_command(
 
     Of WORKFLOW, or of all; of 31 days at most.
     """
-    found = asked(addresses, lambda analytics: analytics.anomalies(workflow, limit=limit, **period))
+    found = call_analytics(addresses, lambda analytics: analytics.anomalies(workflow, limit=limit, **period))
     if as_json:
         print_json(found)
     else:
         print_anomalies(found)
     if workflow is not None and not found["hours_judged"] + found["hours_without_past"]:
-        tell_if_unknown(addresses, workflow)
+        report_if_unknown(addresses, workflow)
     if not as_json and found["found"] > limit:
-        more = again("--limit", str(min(_anomalies_max, found["found"])))
+        more = repeat_command_with("--limit", str(min(_anomalies_max, found["found"])))
         note(
             f"these are {limit} of {found['found']:,}; "
             + (more if limit < _anomalies_max else "narrow the period")
         )
-    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
-def print_anomalies(found: Answer) -> None:
+def print_anomalies(found: JsonObject) -> None:
     """Where nothing could be judged, that is said instead of that nothing was found."""
-    for place, each in enumerate(found["anomalies"]):
-        if place:
-            say("")
+    for index, each in enumerate(found["anomalies"]):
+        if index:
+            print_line("")
         what = "was slower" if each["measure"] == "time" else "failed more often"
-        say(f"{each['workflow']}: {each['step']} {what} {period_text(each['since'], each['until'])}", "bold")
-        say(f"  {each['text']}")
+        print_line(
+            f"{each['workflow']}: {each['step']} {what} {period_text(each['since'], each['until'])}", "bold"
+        )
+        print_line(f"  {each['text']}")
         for slow in each["slowest"][:_slowest_shown_max]:
-            say(f"  {slow['id']}  {seconds_text(slow['took_s'])}")
-    judged, young = found["hours_judged"], found["hours_without_past"]
-    if not judged:
-        why = "too little past" if young else "too few attempts"
+            print_line(f"  {slow['id']}  {seconds_text(slow['took_s'])}")
+    evaluated, without_baseline = found["hours_judged"], found["hours_without_past"]
+    if not evaluated:
+        why = "too little past" if without_baseline else "too few attempts"
         note(
             f"{why} to judge: a step needs 50 attempts in an hour, and as many in the same hour of three of the six "
             "weeks before. `thaiyyal-node analytics compare WORKFLOW` needs less"
@@ -230,10 +240,10 @@ def print_anomalies(found: Answer) -> None:
         return
     if not found["anomalies"]:
         note(
-            f"no anomalies in {counted(judged, 'hour')} of steps, {period_text(found['since'], found['until'])}"
+            f"no anomalies in {count_text(evaluated, 'hour')} of steps, {period_text(found['since'], found['until'])}"
         )
-    if young:
-        note(f"too little past to judge {counted(young, 'more hour')} of steps")
+    if without_baseline:
+        note(f"too little past to judge {count_text(without_baseline, 'more hour')} of steps")
 
 
 COMMANDS: Final = (time_command, paths_command, anomalies_command)

@@ -13,22 +13,22 @@ from typing import Any, Final
 
 import click
 
-from cli import exits
-from cli.analytics.asking import all_tenants_option, asked, tell_freshness, warn_of_withheld
-from cli.analytics.showing import NOTHING, minute_text, print_columns, print_list, say
-from cli.files import read_text
-from cli.options import Pairs, json_option, node_option, parse_pairs, workflow_files
-from cli.output import note, print_json, print_table, shown
-from thaiyyal.analytics import Analytics, Rows
+from cli.analytics.common import all_tenants_option, call_analytics, print_freshness, warn_of_withheld
+from cli.analytics.formatting import NO_VALUE, minute_text, print_columns, print_line, print_list
+from cli.common import exits
+from cli.common.files import read_text
+from cli.common.options import InputPairs, complete_file_path, json_option, node_option, parse_pairs
+from cli.ui.output import note, print_json, print_table, strip_control_chars
+from node.language.v2.formats.csv_writing import write_table
+from thaiyyal.api.analytics.queries import Analytics, Rows
 from thaiyyal.files import in_json
-from workflow.level2.formats.csv_writing import write_table
 
 _EXAMPLE: Final = "select count(*) from executions"
 _BLANK: Final = " \t\n\x1a"  # the last is the end of a file to old programs of Windows
 _COMMENT: Final = re.compile(r"--(?![\w-]+=)[^\n]*\n")
 
 file_option = click.option(
-    "--file", "-f", metavar="FILE", shell_complete=workflow_files, help="The query is in this file."
+    "--file", "-f", metavar="FILE", shell_complete=complete_file_path, help="The query is in this file."
 )
 param_option = click.option(
     "--param",
@@ -41,7 +41,7 @@ param_option = click.option(
 )
 
 
-class TakesQuery(click.Command):
+class SqlArgumentCommand(click.Command):
     """A query may begin with a comment, `-- …`, which is no option."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -49,7 +49,7 @@ class TakesQuery(click.Command):
         return super().parse_args(ctx, [f" {each}" if _COMMENT.match(each) else each for each in args])
 
 
-def query_given(text: str | None, file: str | None) -> str:
+def read_query(text: str | None, file: str | None) -> str:
     """Of the argument, or of --file; exactly one of them is given. An argument may be `-`, or name a file."""
     if text is not None and (text == "-" or _names_a_file(text)):
         text, file = None, text
@@ -66,13 +66,13 @@ def _names_a_file(text: str) -> bool:
     return text.lower().endswith(".sql") and (len(text.split()) == 1 or os.path.isfile(text))
 
 
-def values_of(params: Pairs | None) -> dict[str, Any]:
+def parameter_values(params: InputPairs | None) -> dict[str, Any]:
     """By their names without `$`."""
     return {name.removeprefix("$"): value for name, value in (params or {}).items()}
 
 
-@click.command("sql", cls=TakesQuery)
-@click.argument("query", required=False, shell_complete=workflow_files)
+@click.command("sql", cls=SqlArgumentCommand)
+@click.argument("query", required=False, shell_complete=complete_file_path)
 @file_option
 @click.option("--saved", metavar="NAME", help="The query was saved by `analytics query put`.")
 @param_option
@@ -84,7 +84,7 @@ def sql_command(
     query: str | None,
     file: str | None,
     saved: str | None,
-    params: Pairs | None,
+    params: InputPairs | None,
     all_tenants: bool,
     as_csv: bool,
     addresses: list[str],
@@ -103,13 +103,13 @@ def sql_command(
         raise click.UsageError("give one of these: a query, - for standard input, --file FILE, --saved NAME")
     if as_csv and as_json:
         raise click.UsageError("give --csv or --json, not both")
-    text = query_given(query, file) if saved is None else ""
+    text = read_query(query, file) if saved is None else ""
 
-    async def question(analytics: Analytics) -> Rows:
+    async def run_query(analytics: Analytics) -> Rows:
         sql = text if saved is None else (await analytics.query(saved))["sql"]
-        return await analytics.sql(sql, values_of(params), all_tenants=all_tenants)
+        return await analytics.sql(sql, parameter_values(params), all_tenants=all_tenants)
 
-    found = asked(addresses, question)
+    found = call_analytics(addresses, run_query)
     if as_json:
         print_json(rows_object(found))
     elif as_csv:
@@ -120,7 +120,7 @@ def sql_command(
         print_rows(found, found.rows)
     if not found.rows and not as_json:
         note("no rows; `thaiyyal-node analytics workflows` says which executions there are, and of when")
-    tell_freshness(found.complete_until, found.gaps, as_json=as_json)
+    print_freshness(found.complete_until, found.gaps, as_json=as_json)
     warn_of_withheld(found.withheld)
 
 
@@ -137,8 +137,8 @@ def rows_object(found: Rows) -> dict[str, Any]:
 
 def print_rows(found: Rows, rows: Sequence[Sequence[Any]]) -> None:
     """Some of its rows, for people."""
-    places = range(len(found.columns))
-    left = [at for at in places if any(row[at] is not None and not is_number(row[at]) for row in rows)]
+    indexes = range(len(found.columns))
+    left = [at for at in indexes if any(row[at] is not None and not is_number(row[at]) for row in rows)]
     print_columns(
         [column.name for column in found.columns], [list(map(cell_text, r)) for r in rows], left=left
     )
@@ -163,10 +163,10 @@ def _exact(cell: Any) -> str:
 def _print_csv(found: Rows) -> None:
     """The headings are a row like the others: two columns may have one name."""
     lines = [[column.name for column in found.columns], *found.rows]
-    places = [str(place) for place in range(len(found.columns))]
-    rows = [dict(zip(places, map(_csv_cell, line), strict=True)) for line in lines]
-    text = write_table(rows, places, delimiter=",", header=False, guard_formulas=True)
-    click.echo(shown(text) if sys.stdout.isatty() else text.encode(errors="replace"), nl=False)
+    indexes = [str(index) for index in range(len(found.columns))]
+    rows = [dict(zip(indexes, map(_csv_cell, line), strict=True)) for line in lines]
+    text = write_table(rows, indexes, delimiter=",", header=False, guard_formulas=True)
+    click.echo(strip_control_chars(text) if sys.stdout.isatty() else text.encode(errors="replace"), nl=False)
 
 
 def _csv_cell(cell: Any) -> Any:
@@ -179,7 +179,7 @@ def _csv_cell(cell: Any) -> Any:
 @json_option
 def tables_command(table: str | None, addresses: list[str], as_json: bool) -> None:
     """The tables; with TABLE its columns, and what each means."""
-    tables = {each["name"]: each for each in asked(addresses, lambda analytics: analytics.tables())}
+    tables = {each["name"]: each for each in call_analytics(addresses, lambda analytics: analytics.tables())}
     if table is None:
         if as_json:
             print_json({"tables": list(tables.values())})
@@ -192,14 +192,14 @@ def tables_command(table: str | None, addresses: list[str], as_json: bool) -> No
         return
     found = tables.get(table.lower())
     if found is None:
-        near = difflib.get_close_matches(table.lower(), tables, n=1)
-        hint = f"did you mean {near[0]!r}?" if near else f"there are {', '.join(tables)}"
+        matches = difflib.get_close_matches(table.lower(), tables, n=1)
+        hint = f"did you mean {matches[0]!r}?" if matches else f"there are {', '.join(tables)}"
         raise exits.Stop(f"there is no table {table!r}; {hint}", exits.USAGE)
     if as_json:
         print_json(found)
         return
     if sys.stdout.isatty():
-        say(" ".join(found["about"].split()))
+        print_line(" ".join(found["about"].split()))
     print_table(("COLUMN", "TYPE", "ABOUT"), [(c["name"], c["type"], c["about"]) for c in found["columns"]])
 
 
@@ -208,7 +208,7 @@ def tables_command(table: str | None, addresses: list[str], as_json: bool) -> No
 @json_option
 def workflows_command(addresses: list[str], as_json: bool) -> None:
     """The workflows and imported logs that the tables have executions of."""
-    found = asked(addresses, lambda analytics: analytics.workflows())
+    found = call_analytics(addresses, lambda analytics: analytics.workflows())
     if as_json:
         print_json(found)
     elif not found["workflows"]:
@@ -216,7 +216,7 @@ def workflows_command(addresses: list[str], as_json: bool) -> None:
     else:
         rows = [
             (
-                each["workflow"] or NOTHING,
+                each["workflow"] or NO_VALUE,
                 str(each["executions"]),
                 *map(minute_text, (each["since"], each["until"])),
             )
@@ -225,7 +225,7 @@ def workflows_command(addresses: list[str], as_json: bool) -> None:
         print_list(
             ("WORKFLOW", "EXECUTIONS", "FIRST (UTC)", "LAST"), rows, left=(0, 2, 3), drops=["FIRST (UTC)"]
         )
-    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
 COMMANDS: Final = (sql_command, tables_command, workflows_command)

@@ -10,13 +10,13 @@ from typing import Any, Final
 
 import click
 
-from cli.analytics.showing import NOTHING, counted, minute_text, print_list, say, share_text
+from cli.analytics.formatting import NO_VALUE, count_text, minute_text, print_line, print_list, share_text
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import FAIL_FAST, call_node
+from cli.common.options import json_option, node_option
 from cli.cost.report import TENANT_VARIABLE
-from cli.held import held_options
-from cli.options import json_option, node_option
-from cli.output import age_text, note, one_line, print_json, range_text
-from cli.questions import IMPATIENT, ask
-from thaiyyal import cost
+from cli.ui.output import age_text, note, one_line, print_json, range_text
+from thaiyyal.api import cost
 from thaiyyal.client import Client, ClientError
 
 Budget = Mapping[str, Any]
@@ -24,7 +24,7 @@ Budget = Mapping[str, Any]
 _NONE: Final = "none"
 _AMOUNT: Final = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
 _SHARE: Final = re.compile(r"([0-9]{0,3}\.?[0-9]{1,6})\s*(%?)")
-_THEN: Final = {
+_ACTION_TEXTS: Final = {
     "hold": "new executions are held",
     "refuse": "new executions are refused",
     "nothing": "executions go on",
@@ -79,7 +79,7 @@ def _priority(context: click.Context, parameter: click.Parameter, text: str | No
 )
 @click.option(
     "--then",
-    type=click.Choice(list(_THEN)),
+    type=click.Choice(list(_ACTION_TEXTS)),
     help="What is done to new executions when it is used up; hold unless it is said.",
 )
 @click.option(
@@ -87,7 +87,7 @@ def _priority(context: click.Context, parameter: click.Parameter, text: str | No
 )
 @click.option("--period", type=click.Choice(["day", "month"]), help="Which is meant, where there are both.")
 @click.option("--remove", is_flag=True, help="Take it away; what it holds goes on.")
-@held_options
+@change_request_options
 @node_option
 @json_option
 def budget_command(
@@ -137,13 +137,13 @@ def budget_command(
     if as_json:
         print_json(cost.as_json(budgets))
     else:
-        for place, budget in enumerate(budgets):
-            if place:
-                say("")
+        for index, budget in enumerate(budgets):
+            if index:
+                print_line("")
             _print_budget(budget)
-    _tell_troubles(budgets)
+    _print_problems(budgets)
     if amounts and workflow is None:
-        _tell_if_unheard_of(addresses, budgets[0])
+        _warn_if_tenant_inactive(addresses, budgets[0])
 
 
 @click.command("budgets")
@@ -156,7 +156,7 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
     A month is taken to go on as the last seven days have, a day as it has begun. There is no forecast before something
     was spent on two of these days; for a day, before 03:00 UTC.
     """
-    budgets = ask(addresses, lambda client: _listed(client, tenant))
+    budgets = call_node(addresses, lambda client: _list_budgets(client, tenant))
     if as_json:
         print_json(cost.as_json(budgets))
     elif not budgets:
@@ -167,58 +167,60 @@ def budgets_command(tenant: str | None, addresses: list[str], as_json: bool) -> 
         print_list(
             headings, list(map(_cells, budgets)), left=(0, 1, 4, 6, 8), drops=("CURRENCY", "PART", "THEN")
         )
-    _tell_troubles(budgets)
+    _print_problems(budgets)
 
 
 def _put(addresses: list[str], tenant: str, period: Any, workflow: str | None, terms: Budget) -> Budget:
-    return ask(addresses, lambda client: client.cost.put_budget(tenant, period, workflow=workflow, **terms))
+    return call_node(
+        addresses, lambda client: client.cost.put_budget(tenant, period, workflow=workflow, **terms)
+    )
 
 
-async def _listed(client: Client, tenant: str | None) -> Sequence[Budget]:
-    is_of_all = tenant is None and (await client.access.whoami())["everywhere"]
-    return await client.cost.budgets(tenant, all_tenants=is_of_all)
+async def _list_budgets(client: Client, tenant: str | None) -> Sequence[Budget]:
+    all_tenants = tenant is None and (await client.access.whoami())["everywhere"]
+    return await client.cost.budgets(tenant, all_tenants=all_tenants)
 
 
 def _existing(addresses: list[str], tenant: str, workflow: str | None, period: str | None) -> list[Budget]:
-    every = ask(addresses, lambda client: _listed(client, tenant))
+    every = call_node(addresses, lambda client: _list_budgets(client, tenant))
     found = [each for each in every if each["workflow"] == workflow and period in (None, each["period"])]
     if found:
         return found
-    whose = f"tenant {tenant}" if workflow is None else f"workflow {workflow} of tenant {tenant}"
+    owner = f"tenant {tenant}" if workflow is None else f"workflow {workflow} of tenant {tenant}"
     hint = "`thaiyyal-node cost budgets` lists the others" if every else "give it one with --month or --day"
-    raise click.ClickException(one_line(f"{whose} has no budget{f' by {period}' * bool(period)}; {hint}"))
+    raise click.ClickException(one_line(f"{owner} has no budget{f' by {period}' * bool(period)}; {hint}"))
 
 
 def _remove(addresses: list[str], budget: Budget, *, as_json: bool) -> None:
     tenant, period, workflow = budget["tenant"], budget["period"], budget["workflow"]
-    ask(addresses, lambda client: client.cost.delete_budget(tenant, period, workflow=workflow))
+    call_node(addresses, lambda client: client.cost.delete_budget(tenant, period, workflow=workflow))
     if as_json:
         print_json(cost.as_json([budget]))
-    held = f"; it held {counted(budget['held'], 'execution')}" if budget["held"] else ""
+    held = f"; it held {count_text(budget['held'], 'execution')}" if budget["held"] else ""
     note(f"the budget {budget['id']} is removed{held}")
 
 
 def _money(money: Decimal | None, amount: Decimal) -> str:
     """With two digits, or as many as the amount has."""
     if money is None:
-        return NOTHING
+        return NO_VALUE
     return f"{money:,.{max(-int(amount.as_tuple().exponent), 2)}f}"
 
 
-def _part(budget: Budget) -> str:
+def _spent_share_text(budget: Budget) -> str:
     return share_text(None if budget["spent"] is None else float(budget["spent"] / budget["amount"]))
 
 
-def _when(budget: Budget) -> str:
+def _used_up_text(budget: Budget) -> str:
     forecast = budget["forecast"]
     if budget["state"] == "used_up":
         return "already"
     if forecast is None:
-        return NOTHING
+        return NO_VALUE
     if forecast["used_up_at"] is None:
         return "not today" if budget["period"] == "day" else "not this month"
-    moment = minute_text(forecast["used_up_at"])
-    return moment if budget["period"] == "day" else moment.partition(" ")[0]
+    used_up_at = minute_text(forecast["used_up_at"])
+    return used_up_at if budget["period"] == "day" else used_up_at.partition(" ")[0]
 
 
 def _cells(budget: Budget) -> tuple[str, ...]:
@@ -228,11 +230,11 @@ def _cells(budget: Budget) -> tuple[str, ...]:
         budget["state"].replace("_", " "),
         _money(budget["spent"], amount),
         _money(amount, amount),
-        budget["currency"] or NOTHING,
-        _part(budget),
+        budget["currency"] or NO_VALUE,
+        _spent_share_text(budget),
         budget["then"],
         f"{budget['held']:,}",
-        _when(budget),
+        _used_up_text(budget),
     )
 
 
@@ -243,48 +245,52 @@ def _forecast_text(budget: Budget) -> str:
         return f"none yet: it needs {needs} with costs"
     pace = f"at {_money(forecast['per_day'], amount)} a day, as since {forecast['since'][:10]}"
     if forecast["used_up_at"] is not None:
-        return f"used up on {_when(budget)} (UTC), {pace}"
+        return f"used up on {_used_up_text(budget)} (UTC), {pace}"
     return f"{_money(forecast['at_end'], amount)} by the end of the {budget['period']}, {pace}"
 
 
 def _print_budget(budget: Budget) -> None:
     amount, state, passes = budget["amount"], budget["state"], budget["except_priority"]
-    say(f"{budget['id']}  {state.replace('_', ' ')}", "bold red" if state == "used_up" else "bold")
+    print_line(f"{budget['id']}  {state.replace('_', ' ')}", "bold red" if state == "used_up" else "bold")
     whole = f"{_money(amount, amount)} {budget['currency'] or ''}".strip()
-    say(f"amount    {whole} a {budget['period']}; the next begins {minute_text(budget['until'])} UTC")
+    print_line(f"amount    {whole} a {budget['period']}; the next begins {minute_text(budget['until'])} UTC")
     if state != "unpriced":
-        say(f"spent     {_money(budget['spent'], amount)} ({_part(budget)})")
+        print_line(f"spent     {_money(budget['spent'], amount)} ({_spent_share_text(budget)})")
     if state in ("free", "warned"):
-        say(f"forecast  {_forecast_text(budget)}")
+        print_line(f"forecast  {_forecast_text(budget)}")
     if budget["warn"] is not None:
-        say(f"warns at  {share_text(budget['warn'])}")
+        print_line(f"warns at  {share_text(budget['warn'])}")
     but = f", but for those of priority {passes}{' and above' * (passes < 9)}" if passes else ""
-    say(f"then      {_THEN[budget['then']]}{but * (budget['then'] != 'nothing')}")
+    print_line(f"then      {_ACTION_TEXTS[budget['then']]}{but * (budget['then'] != 'nothing')}")
     if budget["held"]:
-        say(f"holds     {counted(budget['held'], 'execution')}")
-    if going_on := budget.get("under_way"):
-        end = going_on["expected_end"]
+        print_line(f"holds     {count_text(budget['held'], 'execution')}")
+    if running := budget.get("under_way"):
+        end = running["expected_end"]
         until = f"; the last is expected to end {range_text(end['earliest'], end['latest'])}" if end else ""
-        say(f"charges   {counted(going_on['executions'], 'execution')} under way{until}")
-    say(f"notify    {budget['notify'] or 'nobody'}")
+        print_line(f"charges   {count_text(running['executions'], 'execution')} under way{until}")
+    print_line(f"notify    {budget['notify'] or 'nobody'}")
     for notice in budget["notices"]:
         if notice["execution_id"]:
             what = notice["what"].replace("_", " ")
-            say(f"told      {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}")
-    say(f"changed   {age_text(budget['changed_at'])} by {budget['changed_by']}")
+            print_line(
+                f"told      {what}, {minute_text(notice['at'])} UTC: execution {notice['execution_id']}"
+            )
+    print_line(f"changed   {age_text(budget['changed_at'])} by {budget['changed_by']}")
 
 
-def _tell_if_unheard_of(addresses: list[str], budget: Budget) -> None:
+def _warn_if_tenant_inactive(addresses: list[str], budget: Budget) -> None:
     """Any name is a tenant, so the budget of a misspelt one is taken, and stops nothing."""
     if budget["revision"] > 1 or budget["spent"]:
         return
     tenant = budget["tenant"]
     with suppress(ClientError):  # the budget is set, whatever becomes of this
-        if not ask(addresses, lambda client: client.usage(tenant=tenant, limit=1), retry=IMPATIENT)["usage"]:
+        if not call_node(addresses, lambda client: client.usage(tenant=tenant, limit=1), retry=FAIL_FAST)[
+            "usage"
+        ]:
             note(one_line(f"tenant {tenant} has run nothing lately: is it spelt so?"))
 
 
-def _tell_troubles(budgets: Sequence[Budget]) -> None:
+def _print_problems(budgets: Sequence[Budget]) -> None:
     if any(budget["state"] == "unpriced" for budget in budgets):
         note(_UNPRICED)
     for budget in budgets:

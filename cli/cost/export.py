@@ -8,10 +8,10 @@ from typing import Any, Final
 
 import click
 
-from cli import exits
-from cli.cost.report import asked, scope_options
-from cli.options import node_option
-from cli.output import note
+from cli.common import exits
+from cli.common.options import node_option
+from cli.cost.report import call_cost_api, scope_options
+from cli.ui.output import note
 
 
 @click.command("export")
@@ -37,9 +37,9 @@ def export_command(output: Path | None, addresses: list[str], **options: Any) ->
     \b
       thaiyyal-node cost export --month 2026-12 --format focus-1.0 > december.csv
     """
-    pieces: list[bytes] = []  # all of them first: half a bill looks like a whole one
-    asked(addresses, lambda client: client.cost.export(pieces.append, **options))
-    content = b"".join(pieces)
+    chunks: list[bytes] = []  # all of them first: half a bill looks like a whole one
+    call_cost_api(addresses, lambda client: client.cost.export(chunks.append, **options))
+    content = b"".join(chunks)
     if output is None or output == Path("-"):
         sys.stdout.buffer.write(content)
     else:

@@ -11,26 +11,28 @@ from typing import Any, Final
 
 import click
 
-from cli import exits
-from cli.analytics.showing import counted
-from cli.files import NoDocument, read_text
-from cli.held import held_options
-from cli.options import Group, json_option, node_option
-from cli.output import age_text, note, one_line, print_json, some, tell
-from cli.questions import ask
-from thaiyyal import cost
+from cli.analytics.formatting import count_text
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import InvalidDocumentFile, read_text
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import abbreviate_list, age_text, note, one_line, print_json, report_result
+from node.language.loading.json_positions import TextPosition
+from thaiyyal.api import cost
 from thaiyyal.client import ApiError
-from workflow.places import Place
 
-_WHERE: Final = re.compile(r" \(at line ([0-9]+), column ([0-9]+)\)$")
+_ERROR_POSITION: Final = re.compile(r" \(at line ([0-9]+), column ([0-9]+)\)$")
 _ROW: Final = re.compile(r"\b(nodes|meters)\[([0-9]+)\]")
 
-prices_command = Group("prices", help="What an hour of a node costs, and a unit of a meter: set, show.")
+prices_command = CommandGroup(
+    "prices", help="What an hour of a node costs, and a unit of a meter: set, show."
+)
 
 
 @prices_command.command("set")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True))
-@held_options
+@change_request_options
 @node_option
 @json_option
 def set_command(file: str, addresses: list[str], as_json: bool) -> None:
@@ -49,21 +51,21 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
       per = 1000000
     """
     text = read_text(file)
-    body = _as_json(_toml(file, text))
+    body = _as_json(_parse_toml(file, text))
     try:
-        kept = cost.as_json(ask(addresses, lambda client: client.cost.set_prices(body)))
+        price_list = cost.as_json(call_node(addresses, lambda client: client.cost.set_prices(body)))
     except ApiError as error:
         if not error.problems:
             raise
         lines = [_problem_text(file, text, problem) for problem in error.problems]
         raise exits.Stop("\n".join(["the price list stays as it was", *lines]), exits.NOT_OK) from None
-    rows = f"{counted(len(kept['nodes']), 'price')} of nodes and {len(kept['meters']):,} of meters"
-    tell(
-        f"revision {kept['revision']} of the price list has {rows}, in {kept['currency']}",
-        kept,
+    rows = f"{count_text(len(price_list['nodes']), 'price')} of nodes and {len(price_list['meters']):,} of meters"
+    report_result(
+        f"revision {price_list['revision']} of the price list has {rows}, in {price_list['currency']}",
+        price_list,
         as_json=as_json,
     )
-    _tell_unpriced(kept)
+    _warn_of_unpriced(price_list)
 
 
 @prices_command.command("show")
@@ -71,38 +73,44 @@ def set_command(file: str, addresses: list[str], as_json: bool) -> None:
 @json_option
 def show_command(addresses: list[str], as_json: bool) -> None:
     """The price list, as a file that `set` reads."""
-    kept = cost.as_json(ask(addresses, lambda client: client.cost.prices()))
+    price_list = cost.as_json(call_node(addresses, lambda client: client.cost.prices()))
     if as_json:
-        print_json(kept)
-    elif kept["currency"] is None:
+        print_json(price_list)
+    elif price_list["currency"] is None:
         note("there is no price list yet; `thaiyyal-node cost prices set --help` shows how to set one")
     else:
-        click.echo(_as_toml(kept))
-        by = f" by {kept['changed_by']}" if kept["changed_by"] else ""
-        note(one_line(f"revision {kept['revision']}, set {age_text(kept['changed_at'])}{by}"))
-        _tell_unpriced(kept)
+        click.echo(_as_toml(price_list))
+        by = f" by {price_list['changed_by']}" if price_list["changed_by"] else ""
+        note(one_line(f"revision {price_list['revision']}, set {age_text(price_list['changed_at'])}{by}"))
+        _warn_of_unpriced(price_list)
 
 
-def _tell_unpriced(kept: Mapping[str, Any]) -> None:
-    if nodes := kept["unpriced_nodes"]:
-        note(one_line(f"no row fits {some(nodes)} today; one without labels would fit every node"))
-    if parts := kept["unoffered_parts"]:
-        text = f"a node has a price with the part {some(parts)}, and offers none: that share is idle"
+def _warn_of_unpriced(price_list: Mapping[str, Any]) -> None:
+    if nodes := price_list["unpriced_nodes"]:
+        note(one_line(f"no row fits {abbreviate_list(nodes)} today; one without labels would fit every node"))
+    if parts := price_list["unoffered_parts"]:
+        text = (
+            f"a node has a price with the part {abbreviate_list(parts)}, and offers none: that share is idle"
+        )
         note(f"{text}. Parts are cpu, memory, and the names of `start --resources`")
 
 
-def _toml(file: str, text: str) -> dict[str, Any]:
+def _parse_toml(file: str, text: str) -> dict[str, Any]:
     """A number keeps the digits with which it was written."""
     try:
         return tomllib.loads(text, parse_float=Decimal)
     except tomllib.TOMLDecodeError as error:
-        found = _WHERE.search(str(error))
-        reason = f"this is no TOML: {_WHERE.sub('', str(error))}"
+        found = _ERROR_POSITION.search(str(error))
+        reason = f"this is no TOML: {_ERROR_POSITION.sub('', str(error))}"
         if found is not None:
             reason += _hint(text.split("\n")[int(found[1]) - 1])
-        raise NoDocument(file, one_line(reason), found and Place(int(found[1]), int(found[2]))) from None
+        raise InvalidDocumentFile(
+            file, one_line(reason), found and TextPosition(int(found[1]), int(found[2]))
+        ) from None
     except (ValueError, ArithmeticError, RecursionError):
-        raise NoDocument(file, "it has a number, or tables in tables, beyond all measure", None) from None
+        raise InvalidDocumentFile(
+            file, "it has a number, or tables in tables, beyond all measure", None
+        ) from None
 
 
 def _hint(line: str) -> str:
@@ -155,10 +163,10 @@ def _problem_text(file: str, text: str, problem: Mapping[str, Any]) -> str:
     return one_line(": ".join(filter(None, (file, path, _ROW.sub(by_line, str(problem.get("message")))))))
 
 
-def _as_toml(kept: Mapping[str, Any]) -> str:
-    lines = [f"currency = {_value(kept['currency'])}"]
+def _as_toml(price_list: Mapping[str, Any]) -> str:
+    lines = [f"currency = {_value(price_list['currency'])}"]
     for rows in ("nodes", "meters"):
-        for row in kept[rows]:
+        for row in price_list[rows]:
             lines += ["", f"[[{rows}]]"]
             lines += [
                 f"{name} = {value if name == 'valid_from' else _value(value)}"

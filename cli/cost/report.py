@@ -11,11 +11,11 @@ from typing import Any, Final, TypeVar
 import click
 from click.core import ParameterSource
 
-from cli.analytics.asking import warn_of_gaps
-from cli.options import Command, Group, json_option, node_option
-from cli.output import note, one_line, print_json, print_table, some
-from cli.questions import ask
-from thaiyyal import cost
+from cli.analytics.common import warn_of_gaps
+from cli.common.node_calls import call_node
+from cli.common.options import Command, CommandGroup, json_option, node_option
+from cli.ui.output import abbreviate_list, note, one_line, print_json, print_table
+from thaiyyal.api import cost
 from thaiyyal.client import ApiError, Client
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ _COLUMNS: Final = {
     "step": ("tenant", "workflow_id", "step"),
     "execution": ("tenant", "workflow_id", "execution_id"),
 }
-_SAYS: Final = {
+_LINE_LABELS: Final = {
     "rest": "({count:,} more)",
     "untagged": "(without this tag)",
     "not_in_tables": "(not in the tables)",
@@ -57,19 +57,19 @@ def scope_options(command: Command) -> Command:
     return command
 
 
-def asked(addresses: list[str], question: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+def call_cost_api(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
     """As `ask`; a refusal names options, not the parameters of a query."""
     try:
-        return ask(addresses, question)
+        return call_node(addresses, request)
     except ApiError as error:
         if error.code == "invalid_query":
-            said = re.sub(r"^query parameter (\w+):", r"--\1", error.detail)
-            error.detail = one_line(re.sub(r"`(\w+)`", r"--\1", said))
+            detail = re.sub(r"^query parameter (\w+):", r"--\1", error.detail)
+            error.detail = one_line(re.sub(r"`(\w+)`", r"--\1", detail))
             error.problems, error.what_to_do = [], ""
         raise
 
 
-@click.group(cls=Group, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
+@click.group(cls=CommandGroup, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
 @click.option(
     "--by",
     metavar="WHAT",
@@ -87,7 +87,7 @@ def group(context: click.Context, /, addresses: list[str], as_json: bool, **opti
     if context.invoked_subcommand is not None:
         _refuse_options_before(context)
         return
-    found = asked(addresses, lambda client: client.cost.report(**options))
+    found = call_cost_api(addresses, lambda client: client.cost.report(**options))
     if as_json:
         print_json(cost.as_json(found))
     elif found["currency"] is None:
@@ -95,8 +95,8 @@ def group(context: click.Context, /, addresses: list[str], as_json: bool, **opti
         note("`thaiyyal-node cost prices set --help` shows such a file")
     else:
         (_print_days if found["by"] == "day" else _print_lines)(found)
-        _tell_about(found)
-    _tell_what_lacks(found)
+        _print_notes(found)
+    _warn_of_missing_data(found)
 
 
 def _refuse_options_before(context: click.Context) -> None:
@@ -109,16 +109,18 @@ def _refuse_options_before(context: click.Context) -> None:
 def _print_lines(found: Json) -> None:
     by, _, tag = found["by"].partition(":")
     names, total = _COLUMNS[by], found["total"]
-    rows = [(*_named(line, names), f"{line['rounded']:f}", _share(line, total)) for line in found["lines"]]
+    rows = [
+        (*_name_cells(line, names), f"{line['rounded']:f}", _share(line, total)) for line in found["lines"]
+    ]
     rows.append(("total", *[""] * (len(names) - 1), f"{total['rounded']:f}", ""))
     headings = [one_line(f"TAG {tag}") if tag else name.removesuffix("_id").upper() for name in names]
     _print_with_amounts(headings, (found["currency"], "SHARE"), rows)
 
 
-def _named(line: Json, names: Sequence[str]) -> list[str]:
+def _name_cells(line: Json, names: Sequence[str]) -> list[str]:
     if line["what"] == "used":
         return [line[name] or ("(no id)" if name == "workflow_id" else "–") for name in names]
-    return [*(line.get(name, "") for name in names[:-1]), _SAYS[line["what"]].format_map(line)]
+    return [*(line.get(name, "") for name in names[:-1]), _LINE_LABELS[line["what"]].format_map(line)]
 
 
 def _share(line: Json, total: Json) -> str:
@@ -129,11 +131,11 @@ def _share(line: Json, total: Json) -> str:
 def _print_days(found: Json) -> None:
     """Used and idle side by side."""
     total = found["total"]
-    nothing = total["rounded"] * 0  # with its digits
+    zero = total["rounded"] * 0  # with its digits
     days: dict[str, dict[str, Decimal]] = {}
     for line in found["lines"]:
-        days.setdefault(line["day"], {"used": nothing, "idle": nothing})[line["what"]] = line["rounded"]
-    days["total"] = {what: sum((day[what] for day in days.values()), nothing) for what in ("used", "idle")}
+        days.setdefault(line["day"], {"used": zero, "idle": zero})[line["what"]] = line["rounded"]
+    days["total"] = {what: sum((day[what] for day in days.values()), zero) for what in ("used", "idle")}
     parts = () if total["idle"] is None else ("used", "idle")
     rows = [
         (name, *(f"{day[what]:f}" for what in parts), f"{day['used'] + day['idle']:f}")
@@ -149,8 +151,8 @@ def _print_with_amounts(names: Sequence[str], amounts: Sequence[str], rows: Sequ
         print_table(headings, rows)
         return
     widths = [
-        max(len(row[place]) for row in (headings, *rows)) if place >= len(names) else 0
-        for place in range(len(headings))
+        max(len(row[index]) for row in (headings, *rows)) if index >= len(names) else 0
+        for index in range(len(headings))
     ]
     aligned = [
         [cell.rjust(width) for cell, width in zip(row, widths, strict=True)] for row in (headings, *rows)
@@ -158,7 +160,7 @@ def _print_with_amounts(names: Sequence[str], amounts: Sequence[str], rows: Sequ
     print_table(aligned[0], aligned[1:])
 
 
-def _tell_about(found: Json) -> None:
+def _print_notes(found: Json) -> None:
     total = found["total"]
     digits = -int(total["rounded"].as_tuple().exponent)
     amounts = {"meters": f"{total['meters']:.{digits}f}", "lost attempts": f"{total['lost']:.{digits}f}"}
@@ -175,7 +177,7 @@ def _tell_about(found: Json) -> None:
         note("nothing was counted: look at the days, and at the names of tenant and workflow")
 
 
-def _tell_what_lacks(found: Json) -> None:
+def _warn_of_missing_data(found: Json) -> None:
     """Also beside JSON: a program may not look for it."""
     if found["since"] < found["kept_since"]:
         note(f"days before {found['kept_since']} are not kept, and count as nothing")
@@ -184,9 +186,11 @@ def _tell_what_lacks(found: Json) -> None:
     nodes = [f"{_labels_text(each['labels'])} ({each['hours']:,.2f} h)" for each in unpriced["nodes"]]
     classes = [f"class={name}" if name else "no class" for name in unpriced["classes"]]
     if nodes or classes:
-        note(one_line(f"without a price, and so counted as 0: nodes with {some(nodes or classes)}"))
+        note(
+            one_line(f"without a price, and so counted as 0: nodes with {abbreviate_list(nodes or classes)}")
+        )
     if meters := [f"{each['name']} ({each['units']:,.10g})" for each in unpriced["meters"]]:
-        note(one_line(f"without a price, and so counted as 0: the meter {some(meters)}"))
+        note(one_line(f"without a price, and so counted as 0: the meter {abbreviate_list(meters)}"))
 
 
 def _labels_text(labels: Mapping[str, str]) -> str:

@@ -7,14 +7,14 @@ from typing import Final
 
 import click
 
-from cli.analytics.asking import tell_freshness, warn_of_gaps
-from cli.analytics.showing import NOTHING, counted, print_columns, say, share_text
-from cli.options import json_option, node_option
-from cli.output import note, print_json
-from cli.questions import ask
-from thaiyyal.analytics import Answer
+from cli.analytics.common import print_freshness, warn_of_gaps
+from cli.analytics.formatting import NO_VALUE, count_text, print_columns, print_line, share_text
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import note, print_json
+from node.language.policies.resources import CPU, MEMORY, MEMORY_MAX, cpu_text, memory_text, parse_memory
+from thaiyyal.api.analytics.queries import JsonObject
 from thaiyyal.client import ApiError
-from workflow.resources import CPU, MEMORY, MEMORY_MAX, cpu_text, memory_text, parse_memory
 
 _VERDICTS: Final = {
     "keep": "fits",
@@ -45,7 +45,7 @@ def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], 
     if only_nodes and workflow is not None:
         raise click.UsageError("nodes are of no workflow: give WORKFLOW or --nodes")
     try:
-        found = ask(
+        found = call_node(
             addresses, lambda client: client.cost.node_sizes() if only_nodes else client.cost.sizes(workflow)
         )
     except ApiError as error:
@@ -60,23 +60,23 @@ def sizes_command(workflow: str | None, only_nodes: bool, addresses: list[str], 
         print_steps(found, explains_all=workflow is not None)
         if workflow is None:
             _add_nodes(addresses)
-    tell_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
 
 
 def _add_nodes(addresses: list[str]) -> None:
     try:
-        found = ask(addresses, lambda client: client.cost.node_sizes())
+        found = call_node(addresses, lambda client: client.cost.node_sizes())
     except ApiError as error:
         if error.status != 403:
             raise
         note("how many nodes would do is shown to a role that holds for all tenants")
         return
-    say("")
+    print_line("")
     print_nodes(found)
     warn_of_gaps(found["gaps"])
 
 
-def print_steps(found: Answer, *, explains_all: bool) -> None:
+def print_steps(found: JsonObject, *, explains_all: bool) -> None:
     """A table, and below it the reasons with the lines to paste."""
     steps = found["steps"]
     if not steps:
@@ -87,7 +87,14 @@ def print_steps(found: Answer, *, explains_all: bool) -> None:
         )
         return
     rows = [
-        (s["workflow"], s["step"], _asks(s["asks"]), _needs(s), f"{s['attempts']:,}", _verdict(s))
+        (
+            s["workflow"],
+            s["step"],
+            _requested_text(s["asks"]),
+            _usage_text(s),
+            f"{s['attempts']:,}",
+            _verdict(s),
+        )
         for s in steps
     ]
     headings = ("WORKFLOW", "STEP", "ASKS FOR", "99 % NEED", "ATTEMPTS", "ADVICE")
@@ -95,61 +102,61 @@ def print_steps(found: Answer, *, explains_all: bool) -> None:
     for step in steps:
         is_to_change = step["verdict"] in ("change", "add")
         if is_to_change or explains_all:
-            say("")
-            say(f"{step['workflow']}@{step['version']}, {step['step']}: {_verdict(step)}", "bold")
+            print_line("")
+            print_line(f"{step['workflow']}@{step['version']}, {step['step']}: {_verdict(step)}", "bold")
             for sentence in step["why"]:
-                say(f"  {sentence}")
+                print_line(f"  {sentence}")
             if is_to_change:
-                say(f"  {step['line']}")
+                print_line(f"  {step['line']}")
             elif step["verdict"] == "slot" and step["line"]:
-                say(f"  for a runner of its own all the same: {step['line']}")
+                print_line(f"  for a runner of its own all the same: {step['line']}")
     if found["left_out"]:
-        note(f"{counted(found['left_out'], 'more step')} are left out; those with `resources` come first")
+        note(f"{count_text(found['left_out'], 'more step')} are left out; those with `resources` come first")
 
 
-def _verdict(step: Answer) -> str:
+def _verdict(step: JsonObject) -> str:
     if step["attempts_lacking"]:
-        return f"needs {counted(step['attempts_lacking'], 'more attempt')}"
+        return f"needs {count_text(step['attempts_lacking'], 'more attempt')}"
     return _VERDICTS.get(step["verdict"], str(step["verdict"]))
 
 
-def _asks(resources: Answer | None) -> str:
+def _requested_text(resources: JsonObject | None) -> str:
     if resources is None:
         return "a slot"
     others = [f"{count} {name}" for name, count in resources.items() if name not in (CPU, MEMORY, MEMORY_MAX)]
     return ", ".join([f"{resources[CPU]} cpu", memory_text(parse_memory(resources[MEMORY])), *others])
 
 
-def _needs(step: Answer) -> str:
+def _usage_text(step: JsonObject) -> str:
     cpu, memory = step["cpu"], step["memory_bytes"]
     if cpu is None or memory is None:
-        return NOTHING
+        return NO_VALUE
     sign = "> " if memory["is_more"] else "≤ " if step["asks"] is None else ""
     size = (
         sign + memory_text(memory["p99"])
         if memory["p99"]
         else "more memory"
         if memory["is_more"]
-        else NOTHING
+        else NO_VALUE
     )
     return f"{'> ' * cpu['is_more']}{cpu_text(10 * max(math.ceil(100 * cpu['p99']), 1))} cpu, {size}"
 
 
-def print_nodes(found: Answer) -> None:
+def print_nodes(found: JsonObject) -> None:
     """A sentence for each kind, and its reasons."""
-    for place, kind in enumerate(found["kinds"]):
-        if place:
-            say("")
+    for index, kind in enumerate(found["kinds"]):
+        if index:
+            print_line("")
         name = f"class {kind['kind']}: " if kind["kind"] else "without a class: " * (len(found["kinds"]) > 1)
-        say(
-            f"{name}{counted(kind['nodes'], 'node')}, {share_text(kind['busy'])} busy; {_would_do(kind)}",
+        print_line(
+            f"{name}{count_text(kind['nodes'], 'node')}, {share_text(kind['busy'])} busy; {_recommendation_text(kind)}",
             "bold",
         )
         for sentence in kind["why"]:
-            say(f"  {sentence}")
+            print_line(f"  {sentence}")
 
 
-def _would_do(kind: Answer) -> str:
+def _recommendation_text(kind: JsonObject) -> str:
     if kind["would_do"] is None:
         return "no advice"
     if kind["would_do"] == kind["nodes"]:

@@ -16,7 +16,7 @@ def run(tree: Path) -> None:
     if sys.prefix != sys.base_prefix and not versions.is_installation(Path(sys.prefix)):
         with contextlib.suppress(OSError):  # it may be read-only, and is of use as it is
             called = Path(sys.argv[0]).resolve()
-            is_own = not owners.why_not_own(called, may_be_in_tmp=False)
+            is_own = not owners.ownership_problem(called, may_be_in_tmp=False)
             packages.prepare(Path(sys.prefix), tree, command=called if is_own else None)
     if not versions.is_installation(tree.parent.parent):
         versions.remove_unused(tree.parent, kept={tree.name})

@@ -9,7 +9,7 @@ import stat
 from pathlib import Path
 
 
-def why_not_own(path: Path, *, may_be_in_tmp: bool = True) -> str:
+def ownership_problem(path: Path, *, may_be_in_tmp: bool = True) -> str:
     """Who else can change this real path, as far as it exists; "" for nobody. Folders above it may be writable by the
     user's private group, and sticky as /tmp is: there anybody can make it anew once it is gone."""
     trusted = {os.geteuid(), 0, os.stat("/").st_uid}  # in a user namespace root has another number
@@ -21,14 +21,14 @@ def why_not_own(path: Path, *, may_be_in_tmp: bool = True) -> str:
             return f"{each} belongs to another user"
         if each != path and may_be_in_tmp and status.st_mode & stat.S_ISVTX:
             continue
-        if each != path and _is_private(status):
+        if each != path and _has_private_group(status):
             others = stat.S_IWOTH
         if status.st_mode & others:
             return f"other users can write to {each}"
     return ""
 
 
-def _is_private(status: os.stat_result) -> bool:
+def _has_private_group(status: os.stat_result) -> bool:
     """Its group."""
     try:
         return pwd.getpwuid(status.st_uid).pw_name == grp.getgrgid(status.st_gid).gr_name

@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import Final
 
 PYTHON: Final = f"python{sys.version_info[0]}.{sys.version_info[1]}"
-_SETTINGS: Final = "include-system-site-packages = false\nmade-by = thaiyyal-node\n"
+_PYVENV_CFG: Final = "include-system-site-packages = false\nmade-by = thaiyyal-node\n"
 
 
 def is_foreign(folder: Path) -> bool:
     """Has it another Python, as a virtual environment has, or /usr/local? That must not be overwritten."""
     settings = folder / "pyvenv.cfg"
     if settings.exists():
-        return settings.read_bytes() != _SETTINGS.encode()
+        return settings.read_bytes() != _PYVENV_CFG.encode()
     return any(os.path.lexists(folder / "bin" / name) for name in ("python", "python3", "pip", "pip3"))
 
 
@@ -44,14 +44,16 @@ unset PYTHONHOME
         (folder / "bin").mkdir(exist_ok=True)
     finally:
         os.umask(before)
-    write(folder / "pyvenv.cfg", _SETTINGS, 0o644)
+    write_if_changed(folder / "pyvenv.cfg", _PYVENV_CFG, 0o644)
     for name in ("python", "python3", PYTHON):
-        write(folder / "bin" / name, script, 0o755)
+        write_if_changed(folder / "bin" / name, script, 0o755)
     for name in ("pip", "pip3"):
-        write(folder / "bin" / name, f'#!/bin/sh\nexec {packages}/bin/python -P -m pip "$@"\n', 0o755)
+        write_if_changed(
+            folder / "bin" / name, f'#!/bin/sh\nexec {packages}/bin/python -P -m pip "$@"\n', 0o755
+        )
 
 
-def write(file: Path, text: str, mode: int) -> None:
+def write_if_changed(file: Path, text: str, mode: int) -> None:
     """At once, unless it has this text already. Raises OSError."""
     content = os.fsencode(text)
     if file.exists() and file.read_bytes() == content:
@@ -68,15 +70,15 @@ def write(file: Path, text: str, mode: int) -> None:
         part.unlink(missing_ok=True)
 
 
-def left_behind(folder: Path, program: str) -> str:
+def stale_packages_warning(folder: Path, program: str) -> str:
     """What to tell of packages that were asked for under another version of Python, and not under this one; or ""."""
     here = _names(folder / "lib" / PYTHON)
     for other in sorted(folder.glob("lib/python3.*")):
-        asked = [
+        requested = [
             path for name, path in _names(other).items() if name not in here and (path / "REQUESTED").exists()
         ]
-        if asked:
-            pins = " ".join(sorted(path.stem.replace("-", "==", 1) for path in asked))
+        if requested:
+            pins = " ".join(sorted(path.stem.replace("-", "==", 1) for path in requested))
             return (
                 f"packages that were installed for {other.name} are not used by {PYTHON} of this version. Install them "
                 f"again: {program} python -m pip install {pins}; or remove {other}"

@@ -10,37 +10,37 @@ import os
 import site
 import sys
 
-_ROOTS = (
+_SYSTEM_CA_BUNDLES = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Ubuntu, Arch
     "/etc/pki/tls/certs/ca-bundle.crt",  # RHEL
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # Fedora
     "/etc/ssl/ca-bundle.pem",  # SUSE
     "/etc/ssl/cert.pem",
 )
-_held: list[mmap.mmap | None] = []
+_locks: list[mmap.mmap | None] = []
 
 
 def run() -> None:
     """`site` calls it more than once."""
-    if _held:
+    if _locks:
         return
     tree = sys.base_prefix
-    _held.append(hold(tree))
+    _locks.append(lock_version(tree))
     if not os.environ.get("SSL_CERT_FILE"):
-        os.environ["SSL_CERT_FILE"] = roots(tree)
+        os.environ["SSL_CERT_FILE"] = ca_bundle_path(tree)
     os.environ.setdefault(
         "TERMINFO_DIRS", f"/etc/terminfo:/lib/terminfo:/usr/share/terminfo:{tree}/share/terminfo"
     )
     if sys.prefix != tree:  # a virtual environment has packages of its own
         return
     if packages := os.environ.get("THAIYYAL_PACKAGES"):
-        _use(packages, tree)
+        _activate_packages(packages, tree)
     if not sys.flags.ignore_environment:
-        theirs = map(os.path.abspath, filter(None, os.environ.get("THAIYYAL_PYTHONPATH", "").split(":")))
-        sys.path += [folder for folder in theirs if folder not in sys.path]
+        user_paths = map(os.path.abspath, filter(None, os.environ.get("THAIYYAL_PYTHONPATH", "").split(":")))
+        sys.path += [folder for folder in user_paths if folder not in sys.path]
 
 
-def hold(tree: str) -> mmap.mmap | None:
+def lock_version(tree: str) -> mmap.mmap | None:
     """A shared lock, which keeps other versions from removing this one. A mapping holds it: a descriptor could be
     closed by a step, and would count against a runner's limit."""
     try:
@@ -53,13 +53,13 @@ def hold(tree: str) -> mmap.mmap | None:
         return None
 
 
-def roots(tree: str, of_systems: tuple[str, ...] = _ROOTS) -> str:
+def ca_bundle_path(tree: str, candidates: tuple[str, ...] = _SYSTEM_CA_BUNDLES) -> str:
     """The file of the authorities that TLS trusts: the system's, or else Mozilla's."""
-    found = (path for path in of_systems if os.path.isfile(path) and os.path.getsize(path))
+    found = (path for path in candidates if os.path.isfile(path) and os.path.getsize(path))
     return next(found, f"{tree}/ssl/cacert.pem")
 
 
-def _use(packages: str, tree: str) -> None:
+def _activate_packages(packages: str, tree: str) -> None:
     """As a virtual environment, so that pip installs there and leaves the rest alone; but behind the node's own."""
     sys.prefix = sys.exec_prefix = packages
     site.PREFIXES.append(packages)  # `site` goes through them after the tree's pyvenv.cfg, which has led here

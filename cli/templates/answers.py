@@ -9,13 +9,18 @@ from typing import Any
 import click
 import msgspec
 
-from cli import exits
-from cli.files import read_text
-from cli.options import Command
-from cli.output import json_text, note, one_line
-from cli.questions import ask
-from thaiyyal.templates import Answer
-from workflow.templates.parameters import AnswersInvalid, Parameter, checked, read_typed
+from cli.common import exits
+from cli.common.files import read_text
+from cli.common.node_calls import call_node
+from cli.common.options import Command
+from cli.ui.output import json_text, note, one_line
+from node.features.templates.format.parameters import (
+    AnswersInvalid,
+    TemplateParameter,
+    parse_answer,
+    validate_answers,
+)
+from thaiyyal.api.templates.calls import JsonObject
 
 
 def parameter_option(command: Command) -> Command:
@@ -48,46 +53,46 @@ def _pairs(context: click.Context, parameter: click.Parameter, values: Sequence[
     return found
 
 
-def can_ask(*, yes: bool, as_json: bool) -> bool:
+def can_prompt(*, yes: bool, as_json: bool) -> bool:
     """Is somebody there, who has not said otherwise?"""
     return sys.stdin.isatty() and not yes and not as_json
 
 
-def parameters_in(template: Answer) -> list[Parameter]:
+def parameters_in(template: JsonObject) -> list[TemplateParameter]:
     """Of what a node has answered."""
-    return msgspec.convert(template["parameters"], list[Parameter])
+    return msgspec.convert(template["parameters"], list[TemplateParameter])
 
 
-def read_answers(parameters: list[Parameter], typed: Mapping[str, str]) -> dict[str, Any]:
+def read_answers(parameters: list[TemplateParameter], typed: Mapping[str, str]) -> dict[str, Any]:
     """Ends the command for one that does not fit."""
     by_name = {each.name: each for each in parameters}
     values = {
-        name: read_typed(by_name[name], text) if name in by_name else text for name, text in typed.items()
+        name: parse_answer(by_name[name], text) if name in by_name else text for name, text in typed.items()
     }
     try:
-        return checked(parameters, values)
+        return validate_answers(parameters, values)
     except AnswersInvalid as error:
         lines = [one_line(f"-p {name}: {text}") for name, text in error.problems.items()]
         raise exits.Stop("\n".join(lines), exits.USAGE) from None
 
 
-def asked(addresses: list[str], parameters: Sequence[Parameter]) -> dict[str, Any]:
+def prompt_for_answers(addresses: list[str], parameters: Sequence[TemplateParameter]) -> dict[str, Any]:
     """One after the other. Who takes a default gives no answer: that place follows the template."""
     answers = {}
     for each in parameters:
-        value = _asked(each, _connections_for(addresses, each))
+        value = _prompt_for_answer(each, _connections_for(addresses, each))
         if value is not msgspec.UNSET and (each.connection or json_text(value) != _default_of(each)):
             answers[each.name] = value
     return answers
 
 
-def required_text(parameter: Parameter) -> str:
+def required_option_hint(parameter: TemplateParameter) -> str:
     """What to type."""
-    example = "" if parameter.example is msgspec.UNSET else f", such as {_as_typed(parameter.example)}"
+    example = "" if parameter.example is msgspec.UNSET else f", such as {_format_value(parameter.example)}"
     return one_line(f"-p {parameter.name}=…  {parameter.title}{example}")
 
 
-def _asked(parameter: Parameter, connections: list[str]) -> Any:
+def _prompt_for_answer(parameter: TemplateParameter, connections: list[str]) -> Any:
     note(one_line(f"{parameter.title} ({parameter.name}). {parameter.description}".rstrip(". ")))
     default = parameter.default
     if parameter.connection:
@@ -97,10 +102,10 @@ def _asked(parameter: Parameter, connections: list[str]) -> Any:
         if connections and default not in connections:
             default = connections[0]
     elif isinstance(choices := parameter.schema.get("enum"), list):
-        note(one_line(f"  one of: {', '.join(map(_as_typed, choices[:50]))}"))
+        note(one_line(f"  one of: {', '.join(map(_format_value, choices[:50]))}"))
     elif parameter.example is not msgspec.UNSET:
-        note(one_line(f"  such as {_as_typed(parameter.example)}"))
-    offer = "" if default is msgspec.UNSET else f" [{one_line(_as_typed(default))[:200]}]"
+        note(one_line(f"  such as {_format_value(parameter.example)}"))
+    offer = "" if default is msgspec.UNSET else f" [{one_line(_format_value(default))[:200]}]"
     while True:
         text = click.prompt(f"  {parameter.name}{offer}", default="", show_default=False, err=True)
         if not text and (offer or not parameter.required):
@@ -110,23 +115,23 @@ def _asked(parameter: Parameter, connections: list[str]) -> Any:
         }
         try:
             if text:
-                value = read_typed(parameter, numbered.get(text, text))
-                return checked([parameter], {parameter.name: value})[parameter.name]
+                value = parse_answer(parameter, numbered.get(text, text))
+                return validate_answers([parameter], {parameter.name: value})[parameter.name]
             note("  it needs an answer")
         except AnswersInvalid as error:
             note(one_line(f"  {next(iter(error.problems.values()))}"))
 
 
-def _connections_for(addresses: list[str], parameter: Parameter) -> list[str]:
+def _connections_for(addresses: list[str], parameter: TemplateParameter) -> list[str]:
     if not parameter.connection:
         return []
     type = None if parameter.connection == "*" else parameter.connection
-    return [each.name for each in ask(addresses, lambda client: client.connections.list(type=type))]
+    return [each.name for each in call_node(addresses, lambda client: client.connections.list(type=type))]
 
 
-def _default_of(parameter: Parameter) -> str | None:
+def _default_of(parameter: TemplateParameter) -> str | None:
     return None if parameter.default is msgspec.UNSET else json_text(parameter.default)
 
 
-def _as_typed(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return value if isinstance(value, str) else json_text(value)

@@ -8,17 +8,17 @@ from typing import Any
 
 import click
 
-from cli.connection_fields import fields_from, is_secret
-from cli.output import note, one_line, value_text
-from cli.questions import ask
-from cli.templates.packages import may_add
+from cli.common.node_calls import call_node
+from cli.integrations.connection_fields import is_secret, read_connection_fields
+from cli.templates.packages import is_cluster_admin
+from cli.ui.output import note, one_line, value_text
+from thaiyyal.api.integrations.connections import ConnectionType
 from thaiyyal.client import ApiError
-from thaiyyal.connections import ConnectionType
 
 
-def make_connection(addresses: list[str], name: str, type_name: str) -> None:
+def prompt_new_connection(addresses: list[str], name: str, type_name: str) -> None:
     """Unless the person gives up, or no package has the type."""
-    types = ask(addresses, lambda client: client.connections.types())
+    types = call_node(addresses, lambda client: client.connections.types())
     type = next((each for each in types if each.name == type_name), None)
     if type is None or not click.confirm(
         one_line(f"Make the connection {name} ({type_name})?"), True, err=True
@@ -27,9 +27,9 @@ def make_connection(addresses: list[str], name: str, type_name: str) -> None:
     note("  Enter leaves a field as it is; @FILE reads it from a file")
     fields: dict[str, Any] = {}
     while True:
-        fields = _asked(type, fields)
+        fields = _prompt_for_fields(type, fields)
         try:
-            if _is_settled(addresses, name, type, fields):
+            if _check_and_save(addresses, name, type, fields):
                 return
         except ApiError as refusal:
             if refusal.status not in (400, 422):
@@ -39,36 +39,40 @@ def make_connection(addresses: list[str], name: str, type_name: str) -> None:
                 return
 
 
-def _is_settled(addresses: list[str], name: str, type: ConnectionType, fields: Mapping[str, Any]) -> bool:
+def _check_and_save(addresses: list[str], name: str, type: ConnectionType, fields: Mapping[str, Any]) -> bool:
     """False: its fields are to be asked for again."""
-    found = ask(addresses, lambda client: client.connections.test(name, fields, type=type.name))
+    found = call_node(addresses, lambda client: client.connections.test(name, fields, type=type.name))
     failed = [each for each in found.nodes if not each.ok]
     for each in failed or found.nodes[:1]:
         note(one_line(f"  {each.node}: {f'failed at {each.field}: ' * bool(each.field)}{each.text}"))
-    places = sorted({each.allow for each in failed if each.allow})
-    question = one_line(f"  Allow {name} to reach {', '.join(places)}?")
-    is_allowed = bool(places) and may_add(addresses) and click.confirm(question, False, err=True)
+    destinations = sorted({each.allow for each in failed if each.allow})
+    prompt = one_line(f"  Allow {name} to reach {', '.join(destinations)}?")
+    is_allowed = bool(destinations) and is_cluster_admin(addresses) and click.confirm(prompt, False, err=True)
     if failed and not is_allowed:
-        is_of_fields = not places and any(each.field for each in failed)
-        if click.confirm("  Correct it?", is_of_fields, err=True):
+        is_field_error = not destinations and any(each.field for each in failed)
+        if click.confirm("  Correct it?", is_field_error, err=True):
             return False
-        if not click.confirm("  Keep it as it is?", not is_of_fields, err=True):
+        if not click.confirm("  Keep it as it is?", not is_field_error, err=True):
             return True
-    ask(addresses, lambda client: client.connections.set(name, fields, type=type.name, only_new=True))
+    call_node(addresses, lambda client: client.connections.set(name, fields, type=type.name, only_new=True))
     note(one_line(f"  the connection {name} is kept"))
     if is_allowed:
-        ask(addresses, lambda client: client.connections.allow(name, *places))
-        again = ask(addresses, lambda client: client.connections.test(name))
+        call_node(addresses, lambda client: client.connections.allow(name, *destinations))
+        again = call_node(addresses, lambda client: client.connections.test(name))
         for each in [each for each in again.nodes if not each.ok] or again.nodes[:1]:
             note(one_line(f"  {each.node}: {each.text}"))
         if not again.ok:
             note(one_line(f"  correct it with: thaiyyal-node connections set {name} -f FIELD=VALUE"))
-    elif places:
-        note(one_line(f"  an admin lets it out: thaiyyal-node connections allow {name} {' '.join(places)}"))
+    elif destinations:
+        note(
+            one_line(
+                f"  an admin lets it out: thaiyyal-node connections allow {name} {' '.join(destinations)}"
+            )
+        )
     return True
 
 
-def _asked(type: ConnectionType, before: Mapping[str, Any]) -> dict[str, Any]:
+def _prompt_for_fields(type: ConnectionType, before: Mapping[str, Any]) -> dict[str, Any]:
     fields = dict(before)
     for name, schema in type.schema.get("properties", {}).items():
         is_required = name in type.schema.get("required", ()) and name not in fields
@@ -80,7 +84,7 @@ def _asked(type: ConnectionType, before: Mapping[str, Any]) -> dict[str, Any]:
                 break
             try:
                 if text:
-                    fields |= _field(type, name, text, secret=is_secret(schema))
+                    fields |= _parse_field(type, name, text, secret=is_secret(schema))
                     break
             except click.UsageError as error:
                 note(one_line(f"  {error.message}"))
@@ -96,10 +100,10 @@ def _label(name: str, schema: Mapping[str, Any], fields: Mapping[str, Any]) -> s
     return one_line(f"  {name}{f' ({about})' * bool(about)}{offer}")
 
 
-def _field(type: ConnectionType, name: str, text: str, *, secret: bool) -> dict[str, Any]:
+def _parse_field(type: ConnectionType, name: str, text: str, *, secret: bool) -> dict[str, Any]:
     """A password may begin with an at-sign. Raises click.UsageError."""
     if secret and not (text.startswith("@") and os.path.isfile(text[1:])):
         if text.startswith("-----BEGIN"):
             raise click.UsageError("a key has several lines: give it as @FILE")
         return {name: text}
-    return fields_from(type, [f"{name}={text}"], (), ())
+    return read_connection_fields(type, [f"{name}={text}"], (), ())

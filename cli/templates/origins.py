@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from cli.findings import Finding
-from cli.output import one_line, some
+from cli.doctor.findings import HealthFinding
+from cli.ui.output import abbreviate_list, one_line
+from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.client import ApiError, Client
-from thaiyyal.templates import Answer
 
 
-async def gather(client: Client) -> Sequence[Answer]:
+async def gather(client: Client) -> Sequence[JsonObject]:
     """Who may not see them, or asks a node of an earlier release, is told nothing."""
     with suppress(ApiError):
         return await client.templates.origins()
@@ -27,28 +27,26 @@ async def origin_lines(client: Client, workflow_id: str, payload: Any) -> list[s
     return []
 
 
-def state_text(made: Answer) -> str:
+def state_text(status: JsonObject) -> str:
     """Follows `ID is`."""
-    origin = made["origin"]
+    origin = status["origin"]
     text = f"made from {origin['catalogue']}/{origin['name']} {origin['version']}"
-    match made["state"]:
+    match status["state"]:
         case "withdrawn":
-            return f"{text}, which is withdrawn: {made['withdrawn']}"
+            return f"{text}, which is withdrawn: {status['withdrawn']}"
         case "newer":
-            return (
-                f"{text}; there is {made['newest']['version']}: thaiyyal-node templates update {made['id']}"
-            )
+            return f"{text}; there is {status['newest']['version']}: thaiyyal-node templates update {status['id']}"
         case "gone":
             return f"{text}, which no catalogue here has"
     return text
 
 
-def findings(made: Sequence[Answer]) -> list[Finding]:
+def findings(statuses: Sequence[JsonObject]) -> list[HealthFinding]:
     """One, if a template of a workflow is withdrawn."""
-    withdrawn = [each for each in made if each["state"] == "withdrawn"]
+    withdrawn = [each for each in statuses if each["state"] == "withdrawn"]
     if not withdrawn:
         return []
-    others = f" (also {some(each['id'] for each in withdrawn[1:])})" if withdrawn[1:] else ""
+    others = f" (also {abbreviate_list(each['id'] for each in withdrawn[1:])})" if withdrawn[1:] else ""
     text = one_line(f"{withdrawn[0]['id']} is {state_text(withdrawn[0])}{others}")
     advice = "`thaiyyal-node templates update` lists them. Replace each, or mend it and take `_template` out of it."
-    return [Finding("templates", "warn", text, advice)]
+    return [HealthFinding("templates", "warn", text, advice)]

@@ -17,62 +17,62 @@ from typing import Any, Final, cast
 
 import click
 
-from cli import exits
-from cli.held import held_options
-from cli.options import node_option
-from cli.output import note, one_line
-from cli.package_adding import add_package
-from cli.questions import ask
-from cli.templates.own_wheels import own_wheel
-from cli.templates.showing import fetched, full_name, short_name, template_argument
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import node_option
+from cli.integrations.package_upload import add_package
+from cli.templates.browse import fetch_template, full_name, short_name, template_argument
+from cli.templates.bundled_wheels import build_bundled_wheel
+from cli.ui.output import note, one_line
+from node.features.templates.format.requirements import FIRST_PARTY_PREFIX
 from thaiyyal import Client
-from thaiyyal.templates import Answer
-from workflow.templates.needs import OWN_PREFIX
+from thaiyyal.api.templates.calls import JsonObject
 
 _PACKAGE: Final = re.compile(r"[a-z0-9][a-z0-9-]*(==[0-9][0-9A-Za-z.!+_-]*)?")
 
 
 @click.command("add-packages")
 @template_argument
-@held_options
+@change_request_options
 @node_option
 def add_packages_command(name: str, addresses: list[str]) -> None:
     """Add the packages that a template needs, and the cluster lacks. For admins of the cluster.
 
     A package is code that sees the connections of every tenant that uses it: add only what you trust.
     """
-    template = fetched(addresses, name)
-    pins = [each.pin for each in ask(addresses, lambda client: client.packages.list())]
-    had = {*pins, *(each.partition("==")[0] for each in pins)}
-    lacking = [each for each in template["needs"]["packages"] if each not in had]
-    add_packages(addresses, template, lacking)
-    if not lacking:
+    template = fetch_template(addresses, name)
+    pins = [each.pin for each in call_node(addresses, lambda client: client.packages.list())]
+    installed = {*pins, *(each.partition("==")[0] for each in pins)}
+    missing = [each for each in template["needs"]["packages"] if each not in installed]
+    add_packages(addresses, template, missing)
+    if not missing:
         note(f"the cluster has all packages that {short_name(template)} needs")
 
 
-def may_add(addresses: list[str]) -> bool:
+def is_cluster_admin(addresses: list[str]) -> bool:
     """By the caller's role and rules."""
-    return "cluster:admin" in ask(addresses, lambda client: client.access.whoami())["permissions"]
+    return "cluster:admin" in call_node(addresses, lambda client: client.access.whoami())["permissions"]
 
 
-def with_source(template: Answer, package: str) -> str:
+def describe_package_source(template: JsonObject, package: str) -> str:
     """For whoever decides to add it."""
-    if package.startswith(OWN_PREFIX):
+    if package.startswith(FIRST_PARTY_PREFIX):
         return f"{package} (comes with this program)"
     signer = template["signer"]
     signed = f"signed by {signer['fingerprint']}" if signer else "which nobody has signed"
     return f"{package} (from the catalogue {template['catalogue']}, {signed})"
 
 
-def admin_line(addresses: list[str], template: Answer) -> str:
+def add_packages_hint(addresses: list[str], template: JsonObject) -> str:
     """For who may not. The catalogue may be only their tenant's."""
-    tenant = ask(addresses, lambda client: client.access.whoami())["tenant"]
+    tenant = call_node(addresses, lambda client: client.access.whoami())["tenant"]
     is_seen = template["catalogue"] == "built-in" or tenant == "default"
     where = "" if is_seen else f"THAIYYAL_TENANT={shlex.quote(tenant)} "
     return f"{where}thaiyyal-node templates add-packages {full_name(template)}"
 
 
-def add_packages(addresses: list[str], template: Answer, packages: Sequence[str]) -> None:
+def add_packages(addresses: list[str], template: JsonObject, packages: Sequence[str]) -> None:
     """Each is NAME or NAME==VERSION. Ends the command for one that is not to be had."""
     for package in packages:
         if not _PACKAGE.fullmatch(package):
@@ -82,20 +82,22 @@ def add_packages(addresses: list[str], template: Answer, packages: Sequence[str]
             raise exits.Stop(f"{text}: tell whoever keeps the catalogue", exits.NOT_OK)
     with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
         for package in packages:
-            if wheel := own_wheel(package, Path(scratch)):
+            if wheel := build_bundled_wheel(package, Path(scratch)):
                 added = add_package(addresses, str(wheel))
-            elif package.startswith(OWN_PREFIX):
+            elif package.startswith(FIRST_PARTY_PREFIX):
                 text = f"{package} does not come with this program, and a catalogue is not believed under such a name"
                 how = (
                     "an admin who has the sources of that release adds it: thaiyyal-node packages add FOLDER"
                 )
                 raise exits.Stop(one_line(f"{text}; {how}"), exits.NOT_OK)
             else:
-                note(one_line(f"adding {with_source(template, package)}"))
+                note(one_line(f"adding {describe_package_source(template, package)}"))
                 folder = Path(tempfile.mkdtemp(dir=scratch))
-                lock = ask(addresses, partial(_download, template["catalogue"], package, folder))
-                wanted = package if "==" in package else f"{package}>=0"  # a bare name may be a folder here
-                added = add_package(addresses, wanted, folders=[folder], lock=lock, no_index=True)
+                lock = call_node(addresses, partial(_download, template["catalogue"], package, folder))
+                requirement = (
+                    package if "==" in package else f"{package}>=0"
+                )  # a bare name may be a folder here
+                added = add_package(addresses, requirement, folders=[folder], lock=lock, no_index=True)
             note(f"{added.pin} is added")
             for node, reason in added.lacking.items():
                 note(one_line(f"warning: {node} lacks it: {reason}"))
@@ -103,7 +105,7 @@ def add_packages(addresses: list[str], template: Answer, packages: Sequence[str]
 
 async def _download(catalogue: str, package: str, folder: Path, client: Client) -> Path | None:
     """Its wheels and those of its libraries, into the folder; gives their lock."""
-    from cli.package_index import read_lock
+    from cli.integrations.package_index import read_lock
 
     name = package.partition("==")[0]
     files = [each["file"] for each in await client.templates.package_files(catalogue)]

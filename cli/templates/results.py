@@ -6,41 +6,41 @@ import shlex
 from pathlib import Path
 from typing import Any
 
-from cli.files import file_bytes_max, read_bytes, text_of
-from cli.options import missing_inputs
-from cli.output import note, one_line
-from cli.workflow_git_files import as_received, form_of, write_like
+from cli.common.files import file_bytes_max, read_bytes, text_of
+from cli.common.options import missing_inputs
+from cli.ui.output import note, one_line
+from cli.workflows.definition_files import form_of, payload_tree, write_preserving_encoding
+from node.language.loading.source import SourceInvalid, read_source
+from node.language.versions.layout import as_json, format_json_like, parse_tree
+from thaiyyal.api.templates.calls import JsonObject
 from thaiyyal.files import to_json
-from thaiyyal.templates import Answer
-from workflow.source import SourceInvalid, read_source
-from workflow.versions.layout import as_json, json_like, tree_of
 
 
 def write_workflow(path: Path, workflow: Any) -> None:
     """JSON or YAML, by its name. What a file there has alike keeps its layout. Ends the command where it cannot."""
-    tree = as_received(workflow)
+    tree = payload_tree(workflow)
     model = read_bytes(str(path), file_bytes_max) if path.is_file() else b""
     before = text_of(str(path), model).replace("\r\n", "\n") if model else ""
     if form_of(path) == "yaml":
-        from workflow.versions.yaml_layout import as_yaml, merged_yaml
+        from node.language.versions.yaml_layout import as_yaml, merge_yaml_text
 
         new = as_yaml(tree, before)
         try:
-            base = as_yaml(tree_of(read_source(before, "yaml").json), before)
-            text, lost = merged_yaml(tree, base, before, new) if before else (new, [])
+            base = as_yaml(parse_tree(read_source(before, "yaml").json), before)
+            text, lost = merge_yaml_text(tree, base, before, new) if before else (new, [])
         except SourceInvalid:
             text, lost = new, []
         if lost:
             note(one_line(f"warning: {path} has lost {len(lost)} comments or anchors"))
     else:
         try:
-            text = json_like(tree, before)
+            text = format_json_like(tree, before)
         except ValueError:  # it is new, or was no JSON
             text = as_json(tree, "  ") + "\n"
-    write_like(path, text, model)
+    write_preserving_encoding(path, text, model)
 
 
-def schedule_line(workflow_id: str, schedule: Answer) -> str:
+def schedule_line(workflow_id: str, schedule: JsonObject) -> str:
     """The command that makes it."""
     text = shlex.quote(to_json(schedule, ascii_only=True))
     return f"printf %s {text} | thaiyyal-node schedules put {shlex.quote(workflow_id)} -"
@@ -51,7 +51,7 @@ def register_line(path: Path, workflow_id: str) -> str:
     return one_line(f"thaiyyal-node workflows register {shlex.join([str(path), '--id', workflow_id])}")
 
 
-def tell_how_to_run(registered: Answer, workflow: Any) -> None:
+def print_run_hint(registered: JsonObject, workflow: Any) -> None:
     """With the inputs that it cannot do without."""
     id, version = registered["id"], registered["version"]
     for text in registered.get("warnings", ()):

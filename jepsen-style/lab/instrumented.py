@@ -72,7 +72,7 @@ def cut_log_often(entries: int) -> None:
 
 def vote_soon(stable_s: float) -> None:
     """By the defaults of the autopilot, which no option of the command sets."""
-    from node.cluster.autopilot import AutopilotSettings
+    from node.cluster.membership.autopilot import AutopilotSettings
 
     AutopilotSettings.__init__.__kwdefaults__.update(stable_s=stable_s, first_stable_s=stable_s)
 

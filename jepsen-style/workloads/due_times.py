@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from itertools import count
 from typing import Final
 
-from node.features.schedules.when.due import spread_of
+from node.features.triggers.recurrence.scheduled_times import spread_delay
 from workloads.verdicts import Event
 
 STEP: Final = 7  # from the second of one version to that of the next; 60 versions have seconds of their own
@@ -31,7 +31,7 @@ def name_of(kind: str, second: int, generation: int) -> str:
     if kind == "list":
         return f"list{second}.{generation}"
     names = (f"each{second}-{n}.{generation}" for n in count())
-    return next(name for name in names if spread_of(name, 60.0) == second)
+    return next(name for name in names if spread_delay(name, 60.0) == second)
 
 
 def second_of(name: str) -> int:

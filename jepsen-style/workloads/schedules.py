@@ -23,7 +23,7 @@ from lab.api import ApiFailed
 from lab.faults.disks import JUMP_S_MAX
 from lab.record import Unknown
 
-from node.features.schedules.plan import ALREADY_DECIDED
+from node.features.triggers.planner import ALREADY_DECIDED
 from workloads.base import Event, Run
 from workloads.due_times import (
     COUNT_S,

@@ -17,8 +17,8 @@ from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, HttpProcessingError, InvalidURLError, LineTooLong
 from aiohttp.web_protocol import RequestHandler
 
-from node.api.problems import PROBLEM_TYPE, ApiError, problem_reply
-from node.api.replies import Reply, header_lines
+from node.api.responses.problems import PROBLEM_TYPE, ApiError, problem_reply
+from node.api.responses.replies import Reply, header_lines
 from node.errors import Overloaded, ThaiyyalError
 
 log = logging.getLogger(__name__)
@@ -111,7 +111,7 @@ class _Connection(RequestHandler):
         if self._head_bytes > self._head_bytes_max:
             limit = f"(limit: head_bytes_max={self._head_bytes_max})"
             refusal = ApiError("headers_too_large", f"the request's headers are too large together {limit}")
-            _answer(cast(asyncio.WriteTransport, self.transport), refusal, self._common_lines)
+            _write_error(cast(asyncio.WriteTransport, self.transport), refusal, self._common_lines)
             self._is_refused = True
             self._loop.call_later(LINGER_S, self.force_close)
 
@@ -129,12 +129,12 @@ class _Connection(RequestHandler):
             raise ConnectionResetError("the answer has begun")
         self._is_refused = True
         request.request_id = "none"  # type: ignore[attr-defined]  # of ApiRequest
-        refusal = self._refusal(exc) if status == 400 else ApiError("internal", "the connection failed")
+        refusal = self._to_api_error(exc) if status == 400 else ApiError("internal", "the connection failed")
         reply = error_reply(refusal, "none")
         reply.headers += self._common_lines
         return cast(web.StreamResponse, _LastReply(reply))
 
-    def _refusal(self, error: BaseException | None) -> ApiError:
+    def _to_api_error(self, error: BaseException | None) -> ApiError:
         if isinstance(error, LineTooLong):
             if error.args[1] == self.max_field_size:
                 limit = f"(limit: header_bytes_max={self.max_field_size})"
@@ -146,10 +146,10 @@ class _Connection(RequestHandler):
                 "headers_too_large",
                 f"the request has too many headers (limit: headers_max={self.max_headers})",
             )
-        return ApiError("malformed_http", reason_of(error))
+        return ApiError("malformed_http", describe_http_error(error))
 
 
-def reason_of(error: BaseException | None) -> str:
+def describe_http_error(error: BaseException | None) -> str:
     """What is wrong with the HTTP, in the parser's words, without those of the request."""
     if isinstance(error, InvalidURLError):
         return "the address that is asked for cannot be read"
@@ -197,11 +197,11 @@ class _RefusingProtocol(asyncio.Protocol):
             limit="connections_max",
         )
         writer = cast(asyncio.WriteTransport, transport)
-        _answer(writer, full, self._common_lines)
+        _write_error(writer, full, self._common_lines)
         writer.close()
 
 
-def _answer(transport: asyncio.WriteTransport, error: ThaiyyalError, common_lines: bytes) -> None:
+def _write_error(transport: asyncio.WriteTransport, error: ThaiyyalError, common_lines: bytes) -> None:
     """Without a request: nothing was read, or not all of it."""
     status, body, headers = problem_reply(error, "none")
     first = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nContent-Type: {PROBLEM_TYPE}\r\nConnection: close\r\n"

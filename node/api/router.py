@@ -12,18 +12,18 @@ from urllib.parse import unquote
 from msgspec import Struct
 
 from node.api.openapi.schema import Json, query
-from node.api.problems import ApiError
-from node.api.replies import AnyReply
-from node.rights.permissions import Permission
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply
+from node.authorization.permissions import Permission
 
 if TYPE_CHECKING:
-    from node.api.marked_bodies import FindsMarked
+    from node.api.change_requests.body_classification import BodyClassifier
     from node.api.server import Call
 
-_NEEDLESS: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa-f]|[57][0-9Aa])")
+_REDUNDANT_ESCAPES: Final = re.compile("%(?:3[Aa]|2[DdEe]|5[Ff]|7[Ee]|3[0-9]|[46][1-9A-Fa-f]|[57][0-9Aa])")
 """Escapes of letters, digits, `-._~` and the colon: many clients write them, and they mean the same (RFC 3986, 2.3)."""
 
-FOUND: Final = "found"
+CHECKED_ON_LOOKUP: Final = "found"
 """Whatever looks it up for the caller judges it (node/coordinator/leader/rights.py)."""
 
 STRONG_QUERY: Final = query(
@@ -55,7 +55,7 @@ class Route:
     """The operationId, and what the audit log calls it."""
     permission: Permission
     """What a caller needs (node/rights/permissions.py): there is no route without one."""
-    answers: Mapping[int, str | None]
+    responses: Mapping[int, str | None]
     """Name of the schema by status; "": anything; None: no body."""
     tag: str = ""
     """The document's heading over it, where it is not the TAG of its feature."""
@@ -67,10 +67,10 @@ class Route:
     parameters: tuple[Json, ...] = ()
     problems: tuple[int, ...] = ()
     """Statuses of the problems that it may answer."""
-    others: Json | None = None
+    default_response: Json | None = None
     """The response with any other status, where it is no problem."""
     content: str = "application/json"
-    thing: str = ""
+    resource: str = ""
     """What the permission is asked for, where a tenant has rules: `Workflow id`, by a part of the path; `Tenant`;
     `Some` (of its workflows); FOUND. Else the tenant, or the cluster; and nothing, for what all may look at."""
     row: str = ""
@@ -78,19 +78,19 @@ class Route:
     is void if that has changed meanwhile (node/coordinator/state/versions.py)."""
     before: Callable[[Call], Awaitable[Any]] | None = None
     """What stands there, in the form of a body that would write it: whoever agrees sees the difference."""
-    marked: FindsMarked | None = None
+    classify_body: BodyClassifier | None = None
     """What is marked in its body: while it waits for others, that is sealed."""
     is_secret: bool = False
     """Its answer holds a secret, or its body: when others have agreed to it, whoever asked sends it again."""
     has_secret_body: bool = False
     """Then nothing of the body is kept, and nobody sees it."""
-    stands_for: Callable[[Call, bytes], Awaitable[bytes]] | None = None
+    redact_body: Callable[[Call, bytes], Awaitable[bytes]] | None = None
     """Of a secret body: the JSON that is kept and shown in its place. Others agree to calls that give the same."""
-    is_of_node: bool = False
+    is_node_local: bool = False
     """It is for the node that is asked: it is sent again, too."""
     is_dry_run: bool = False
     """It takes the permission for a change, and only looks, or keeps a draft: nobody has to agree."""
-    is_told: bool = False
+    is_audited: bool = False
     """The audit log has it when it is done: it changes no state that is replicated, or reads all of it."""
     is_counted: bool = False
     """The same for a read that a console repeats: equal ones of one caller share records (presence.py)."""
@@ -98,20 +98,20 @@ class Route:
     """It does nothing itself but carry calls of other routes, which are judged and recorded one by one."""
     is_tenantless: bool = False
     """The route concerns only the caller's credential, so a user with several tenants need not name one."""
-    is_near: bool = False
+    is_region_local: bool = False
     """A replica of the region may answer what it reads (nearness.py). It takes the parameter `consistency`."""
     socket: Route | None = None
     """What takes its place for a request that opens a websocket."""
     method: str = field(init=False)
     path: str = field(init=False)
-    asks: str = field(init=False)
+    permission_name: str = field(init=False)
     """The permission as `Caller` has it."""
     handler: Handler = field(init=False)
 
     def __post_init__(self) -> None:
         self.method, _, self.path = self.request.partition(" ")
-        self.asks = str(self.permission)
-        if self.is_near and not {"consistency"} & {each["name"] for each in self.parameters}:
+        self.permission_name = str(self.permission)
+        if self.is_region_local and not {"consistency"} & {each["name"] for each in self.parameters}:
             self.parameters = (*self.parameters, STRONG_QUERY)
 
     def __call__(self, handler: Handler) -> Route:
@@ -157,7 +157,9 @@ class Router:
         """The route and the values of its variable parts. Raises ApiError no_such_route or method_not_allowed."""
         methods, parameters = self._find(raw_path)
         if methods is None and "%" in raw_path:
-            methods, parameters = self._find(_NEEDLESS.sub(lambda found: unquote(found[0]), raw_path))
+            methods, parameters = self._find(
+                _REDUNDANT_ESCAPES.sub(lambda found: unquote(found[0]), raw_path)
+            )
         if methods is None:
             raise self._no_such_route(raw_path)
         route = methods.get(method)
@@ -189,6 +191,6 @@ class Router:
 
     def _no_such_route(self, raw_path: str) -> ApiError:
         shown = raw_path[:200]
-        near = difflib.get_close_matches(shown, [route.path for route in self.routes], n=1, cutoff=0.7)
-        hint = f"; did you mean {near[0]}?" if near else ""
+        similar = difflib.get_close_matches(shown, [route.path for route in self.routes], n=1, cutoff=0.7)
+        hint = f"; did you mean {similar[0]}?" if similar else ""
         return ApiError("no_such_route", f"there is nothing at {shown}{hint}")

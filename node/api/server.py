@@ -25,27 +25,35 @@ from urllib.parse import parse_qsl
 
 from aiohttp import HttpVersion11, web
 
-from node.api.authentication import Shown
-from node.api.bodies import Body, check_depth, reader_of
-from node.api.call_reports import changes_nothing, report_of
-from node.api.connections import HttpServer, error_reply, reason_of
+from node.api.audit.activity import CallerActivityRecorder
+from node.api.audit.call_reports import audit_report_of, is_read_only_route
+from node.api.auth.authentication import RequestCredentials
+from node.api.auth.origins import OriginPolicy
+from node.api.auth.policy_checks import enforce_policy
+from node.api.auth.rate_limits import CallerRateLimiter
+from node.api.auth.request_guard import RequestGuard
+from node.api.change_requests.capture import CapturedCall
+from node.api.change_requests.replay import ReplayedRequest
+from node.api.connections import HttpServer, describe_http_error, error_reply
 from node.api.counters import RequestCounters
-from node.api.entrance import Entrance
-from node.api.holding import Kept
-from node.api.judging import check
-from node.api.nearness import check_strong, tell_freshness, tell_region, visit_of, with_elsewhere
-from node.api.origins import Origins
-from node.api.parts import ApiParts
-from node.api.presence import Presence
-from node.api.problems import ApiError, invalid_query
-from node.api.rates import Rates
-from node.api.repeating import KeptRequest
-from node.api.replies import AnyReply, GoneReply, Reply, StreamReply, add_headers
+from node.api.dependencies import ApiDependencies
+from node.api.regions import (
+    add_freshness_headers,
+    add_region_header,
+    check_strong,
+    read_context_of,
+    with_failover_hint,
+)
+from node.api.requests.bodies import Body, check_depth, reader_of
+from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.replies import AnyReply, DisconnectedReply, Reply, StreamReply, add_headers
 from node.api.router import STRONG_QUERY, Route, Router
+from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
+from node.authorization.permissions import Permission, describe_missing_permission, permits
 from node.caller import Caller, acting_as, current_caller, set_caller
-from node.cluster.near.visit import Visit, visiting
-from node.cluster.payloads.masking import on_record
-from node.cluster.questions import A, Change, Question
+from node.cluster.local_reads.request_context import RegionalRequest, current_regional_request
+from node.cluster.payloads.masking import recorded_reads
+from node.cluster.rpc.queries import A, Mutation, Query
 from node.errors import (
     AgreementNeeded,
     Conflict,
@@ -55,9 +63,7 @@ from node.errors import (
     ThaiyyalError,
     without_frames,
 )
-from node.listening import Listener, listen
-from node.rights.judge import SENT_ALONG, Thing
-from node.rights.permissions import Permission, permits, refusal
+from node.tcp_listener import TcpListener, listen
 from node.telemetry.http_spans import server_attributes
 from node.telemetry.trace_ids import current_trace
 from node.telemetry.tracing import RequestTrace
@@ -116,9 +122,9 @@ class ApiSettings:
     continues."""
 
 
-READ_AT_ONCE_BYTES_MAX: Final = 32 * 1024
+INLINE_DECODE_BYTES_MAX: Final = 32 * 1024
 """What is decoded between two turns of the event loop: some 4 ms for usual JSON, and 15 for nothing but brackets."""
-STREAM_LOGIN_S: Final = 10.0
+STREAM_REAUTHORIZE_S: Final = 10.0
 """So often a stream's reader is looked at again, with its next part: with those of `heartbeat_s`, and what a worker
 remembers, it ends within 30 s."""
 HSTS: Final = {"Strict-Transport-Security": "max-age=31536000; includeSubDomains"}
@@ -159,17 +165,17 @@ class Call:
     parameters: Mapping[str, str]
     server: ApiServer
     caller: Caller
-    shown: Shown | None = None
+    credentials: RequestCredentials | None = None
     """By what the caller was let in, where it has come with a login of its own."""
 
     @property
-    def node(self) -> ApiParts:
+    def node(self) -> ApiDependencies:
         """The node that answers."""
         return self.server.node
 
-    async def ask(self, question: Question[A] | Change[A], *, stale: bool = False) -> A:
+    async def call_leader(self, question: Query[A] | Mutation[A], *, stale: bool = False) -> A:
         """See `node.cluster.questions.Ask`."""
-        return await self.node.ask(question, stale=stale)
+        return await self.node.call_leader(question, stale=stale)
 
     def check_level(self, level: int, what: str) -> None:
         """For `what`, several things, which an earlier leader would not know. Raises Conflict."""
@@ -196,23 +202,23 @@ class Call:
         """The whole body whatever its type. Where nobody logs in it has a lower bound."""
         return await self.server.read_body(self.request, is_open=self.route.permission is Permission.OPEN)
 
-    async def check(self, permission: Permission, thing: Thing) -> None:
+    async def check(self, permission: Permission, thing: PolicyResource) -> None:
         """For what a call does beside that which its route stands for. Raises Forbidden, and AgreementNeeded."""
-        judging = self.node.judging
-        if judging is None or not self.caller.asks:
+        policies = self.node.policies
+        if policies is None or not self.caller.asks:
             if not permits(self.caller, permission):
-                raise Forbidden(refusal(self.caller, permission))
+                raise Forbidden(describe_missing_permission(self.caller, permission))
             return
-        await check(judging, self.caller, permission, thing)
+        await enforce_policy(policies, self.caller, permission, thing)
 
-    async def check_sent_along(self) -> None:
+    async def check_inline_workflow(self) -> None:
         """Who starts a workflow that they send along writes it and starts it. Raises as `check`."""
-        await self.check(Permission.WRITE, SENT_ALONG)
-        await self.check(Permission.START, SENT_ALONG)
+        await self.check(Permission.WRITE, INLINE_WORKFLOW)
+        await self.check(Permission.START, INLINE_WORKFLOW)
 
-    def query(self) -> Query:
+    def query(self) -> QueryParameters:
         """The query's parameters. Ones that the route does not have, and repeated ones, are refused: so typos show."""
-        values = Query(self.route)
+        values = QueryParameters(self.route)
         text = self.request.rel_url.raw_query_string
         if not text:
             return values
@@ -229,14 +235,14 @@ class Call:
         return values
 
 
-class Query(dict[str, str]):
+class QueryParameters(dict[str, str]):
     """Texts by name, and numbers within the bounds that the route says of them. Raises ApiError."""
 
     def __init__(self, route: Route) -> None:
         super().__init__()
         self._route = route
 
-    def whole(self, name: str, default: int) -> int:
+    def integer(self, name: str, default: int) -> int:
         """An integer."""
         text = self.get(name)
         if text is None:
@@ -292,27 +298,29 @@ _REQUEST_ID: Final = re.compile(r"(?!rq-[0-9]+\Z)[A-Za-z0-9._:-]{1,100}", re.ASC
 class ApiServer:
     """Owns the listening socket, the connections and the figures about requests."""
 
-    def __init__(self, node: ApiParts, routes: Sequence[Route], document: Callable[[], bytes]) -> None:
+    def __init__(self, node: ApiDependencies, routes: Sequence[Route], document: Callable[[], bytes]) -> None:
         """`document`: what OpenAPI says of the routes; the first call takes a tenth of a second."""
         self.node = node
         self.router = Router(routes)
         self.document = document
         self.counters = RequestCounters()
-        self.rates = Rates(time.monotonic)  # of callers, and of strangers at the doors of features
-        self._presence = Presence(node.tell)
+        self.rate_limiter = CallerRateLimiter(
+            time.monotonic
+        )  # of callers, and of strangers at the doors of features
+        self._activity = CallerActivityRecorder(node.report_call)
         self._settings = settings = node.settings
         self._common_headers = HSTS if node.access.hsts else {}
-        self._origins = Origins(settings.public_urls)
-        self.entrance = Entrance(node, self.rates, self._presence, self._origins, self.run)
+        self._origins = OriginPolicy(settings.public_urls)
+        self.guard = RequestGuard(node, self.rate_limiter, self._activity, self._origins, self.run)
         self._server: HttpServer | None = None
-        self._listener: Listener | None = None
+        self._listener: TcpListener | None = None
         self._id_prefix = os.urandom(4).hex()
         self._request_number = 0
         self._bodies_bytes = 0
         self._reader = ThreadPoolExecutor(1, thread_name_prefix="bodies")
         self.stopping = asyncio.Event()
         self.tracer = node.tracer
-        self._own: dict[type, Any] = {}
+        self._singletons: dict[type, Any] = {}
         self._background: set[asyncio.Task[None]] = set()
         self._context = contextvars.copy_context()
 
@@ -370,7 +378,7 @@ class ApiServer:
             await self._listener.wait_closed()
         if self._background:
             await asyncio.wait(self._background)
-        self._presence.close()
+        self._activity.close()
         self._reader.shutdown(wait=False, cancel_futures=True)
 
     def run(self, work: Coroutine[Any, Any, None], *, name: str) -> None:
@@ -379,11 +387,11 @@ class ApiServer:
         self._background.add(task)
         task.add_done_callback(self._background.discard)
 
-    def own(self, kind: type[T]) -> T:
+    def singleton(self, kind: type[T]) -> T:
         """What a feature keeps here from call to call: one object of a class of its own, made when first asked for."""
-        found: T | None = self._own.get(kind)
+        found: T | None = self._singletons.get(kind)
         if found is None:
-            found = self._own[kind] = kind()
+            found = self._singletons[kind] = kind()
         return found
 
     @property
@@ -396,14 +404,14 @@ class ApiServer:
     async def serve(self, base_request: web.BaseRequest) -> web.StreamResponse:
         """The answer to one request; never raises for what a client did."""
         request = cast(ApiRequest, base_request)
-        wanted_id = request.headers.get("X-Request-Id")
-        if wanted_id is not None and _REQUEST_ID.fullmatch(wanted_id):
-            request.request_id = wanted_id
+        client_request_id = request.headers.get("X-Request-Id")
+        if client_request_id is not None and _REQUEST_ID.fullmatch(client_request_id):
+            request.request_id = client_request_id
         else:
             request.request_id = self.new_request_id()
         set_caller(None)  # the connection's last one
-        on_record.set(set())
-        reply = await self._answer(request, None)
+        recorded_reads.set(set())
+        reply = await self._dispatch(request, None)
         if self._common_headers:
             add_headers(reply, self._common_headers)
         if not request.content.is_eof() and not request.content.at_eof():
@@ -417,67 +425,73 @@ class ApiServer:
         self._request_number += 1
         return f"{self._id_prefix}-{self._request_number:x}"
 
-    async def carry_out(self, call: Call) -> AnyReply:
+    async def dispatch_inner(self, call: Call) -> AnyReply:
         """A call that has come inside another one, whose caller was let in: it is judged, held, traced and recorded as
         if it had come by itself. Sets the caller of the running task; never raises for what a client did."""
-        return await self._answer(call.request, call)
+        return await self._dispatch(call.request, call)
 
-    async def _answer(self, request: ApiRequest, inner: Call | None) -> AnyReply:
+    async def _dispatch(self, request: ApiRequest, inner: Call | None) -> AnyReply:
         started = time.monotonic()
         route: Route | None = None
         parameters: Mapping[str, str] = {}
         trace: RequestTrace | None = None
-        is_held = False
+        awaits_approval = False
         reply: AnyReply
         vicinity = self.node.watch.vicinity
-        visit: Visit | None = None
-        outer = visiting.get() if vicinity is not None and inner is not None else None
+        visit: RegionalRequest | None = None
+        outer = current_regional_request.get() if vicinity is not None and inner is not None else None
         try:
             route, parameters = self._route_of(request) if inner is None else (inner.route, inner.parameters)
             if vicinity is not None:
-                visiting.set(visit := visit_of(request, route, outer, is_inner=inner is not None))
+                current_regional_request.set(
+                    visit := read_context_of(request, route, outer, is_inner=inner is not None)
+                )
             if inner is None:
-                caller, shown = await self.entrance.let_in(request, route, parameters)
+                caller, credentials = await self.guard.admit(request, route, parameters)
             else:
-                shown = None
+                credentials = None
                 set_caller(inner.caller)
-                caller = await self.entrance.permitted(inner.caller, route, parameters)
+                caller = await self.guard.authorize(inner.caller, route, parameters)
             trace = self._begin_trace(request, route)
             if visit is not None:
                 visit.freshness = None  # that of logins and rights is not the answer's
-            reply = await route.handler(Call(request, route, parameters, self, caller, shown))
+            reply = await route.handler(Call(request, route, parameters, self, caller, credentials))
             if visit is not None:
-                tell_freshness(reply, visit, outer)
+                add_freshness_headers(reply, visit, outer)
                 if vicinity is not None and inner is None:
-                    tell_region(reply, vicinity.region)
+                    add_region_header(reply, vicinity.region)
             if type(reply) is StreamReply and inner is None:
-                reply.bound(
-                    partial(self.entrance.is_let_in, shown, route, parameters, request.headers),
-                    every_s=STREAM_LOGIN_S,
+                reply.set_limits(
+                    partial(self.guard.is_still_authorized, credentials, route, parameters, request.headers),
+                    every_s=STREAM_REAUTHORIZE_S,
                     stall_timeout_s=self._settings.stall_timeout_s,
                 )
         except AgreementNeeded as error:
-            reply = await self._hold(request, route, parameters, error)
-            is_held = reply.status < 400
+            reply = await self._create_change_request(request, route, parameters, error)
+            awaits_approval = reply.status < 400
         except ThaiyyalError as error:
-            reply = error_reply(with_elsewhere(without_frames(error), vicinity), request.request_id)
+            reply = error_reply(with_failover_hint(without_frames(error), vicinity), request.request_id)
         except asyncio.CancelledError:  # the client has gone, or the server stops
             if inner is None:
                 self.counters.count(route.path if route else "none", 499, time.monotonic() - started)
             raise
         except ConnectionError:
-            reply = GoneReply()
+            reply = DisconnectedReply()
         except Exception:
-            reply = _fault(request.request_id, route)
+            reply = _internal_error_reply(request.request_id, route)
         if outer is not None:
-            visiting.set(outer)
+            current_regional_request.set(outer)
         if inner is None:
             self.counters.count(route.path if route else "none", reply.status, time.monotonic() - started)
-        report = report_of(request, route, parameters, reply) if route is not None and not is_held else None
+        report = (
+            audit_report_of(request, route, parameters, reply)
+            if route is not None and not awaits_approval
+            else None
+        )
         if report is not None and route is not None and route.is_counted and reply.status < 400:
-            self._presence.read(report)
+            self._activity.record_read(report)
         elif report is not None:
-            self.node.tell(report)
+            self.node.report_call(report)
         if trace is not None and route is not None:
             self._end_trace(request, trace, route, reply.status, time.monotonic() - started)
         return reply
@@ -487,59 +501,61 @@ class ApiServer:
         method = request.method
         route, parameters = self.router.match(method, request.rel_url.raw_path)
         if route.socket is not None and request.headers.get("Upgrade", "").lower() == "websocket":
-            self._origins.check_page(request.headers)
+            self._origins.check_origin(request.headers)
             return route.socket, parameters
         if route.is_envelope:  # by GET it carries what is posted, too
             self._origins.check_site(request.headers)
         elif route.permission is not Permission.OPEN and method not in ("GET", "HEAD"):
-            self._origins.check_page(request.headers)
+            self._origins.check_origin(request.headers)
         return route, parameters
 
-    async def _hold(
+    async def _create_change_request(
         self, request: ApiRequest, route: Route | None, parameters: Mapping[str, str], error: AgreementNeeded
     ) -> AnyReply:
         """Keep a call that changes something until others have agreed; 202 says where it waits."""
-        holding, caller = self.node.holding, current_caller()
-        if holding is None or route is None or caller is None or changes_nothing(route):
+        change_requests, caller = self.node.change_requests, current_caller()
+        if change_requests is None or route is None or caller is None or is_read_only_route(route):
             return error_reply(error, request.request_id)
         try:
-            return await holding.hold(Call(request, route, parameters, self, caller), error)
+            return await change_requests.hold(Call(request, route, parameters, self, caller), error)
         except ThaiyyalError as refused:
             return error_reply(refused, request.request_id)
         except Exception:
-            return _fault(request.request_id, route)
+            return _internal_error_reply(request.request_id, route)
 
-    async def repeat(self, kept: Kept, caller: Caller) -> AnyReply:
+    async def repeat(self, captured: CapturedCall, caller: Caller) -> AnyReply:
         """See Repeats."""
 
-        async def carry_out() -> AnyReply:
+        async def execute() -> AnyReply:
             set_caller(caller)
-            call.caller = await self.entrance.permitted(caller, call.route, call.parameters)
+            call.caller = await self.guard.authorize(caller, call.route, call.parameters)
             reply = await call.route.handler(call)
-            if reply.status < 400 and (report := report_of(call.request, call.route, call.parameters, reply)):
-                self.node.tell(report)
+            if reply.status < 400 and (
+                report := audit_report_of(call.request, call.route, call.parameters, reply)
+            ):
+                self.node.report_call(report)
             return reply
 
-        call = self._kept_call(kept, caller)
+        call = self._replayed_call(captured, caller)
         try:
-            return await asyncio.create_task(carry_out(), name="api.repeat")
+            return await asyncio.create_task(execute(), name="api.repeat")
         except AgreementNeeded:
             raise
         except ThaiyyalError as error:
             return error_reply(error, caller.request_id)
         except Exception:
-            return _fault(caller.request_id, call.route)
+            return _internal_error_reply(caller.request_id, call.route)
 
-    async def before(self, kept: Kept, caller: Caller) -> Any:
+    async def before(self, captured: CapturedCall, caller: Caller) -> Any:
         """See Repeats."""
         with acting_as(caller), suppress(NotFound, ApiError):
-            call = self._kept_call(kept, caller)
+            call = self._replayed_call(captured, caller)
             return await call.route.before(call) if call.route.before is not None else None
         return None
 
-    def _kept_call(self, kept: Kept, caller: Caller) -> Call:
-        request = cast(ApiRequest, KeptRequest(kept, caller.request_id))
-        return Call(request, *self.router.match(kept.method, request.rel_url.raw_path), self, caller)
+    def _replayed_call(self, captured: CapturedCall, caller: Caller) -> Call:
+        request = cast(ApiRequest, ReplayedRequest(captured, caller.request_id))
+        return Call(request, *self.router.match(captured.method, request.rel_url.raw_path), self, caller)
 
     def _begin_trace(self, request: ApiRequest, route: Route) -> RequestTrace | None:
         """Starts are traced, and whatever else a caller traces."""
@@ -554,8 +570,8 @@ class ApiServer:
         )
         trace = None
         if is_start or incoming is not None:
-            trace = self.tracer.begin(incoming, request.headers.getall("tracestate", ()))
-        current_trace.set(trace.below if trace is not None else "")
+            trace = self.tracer.start_request(incoming, request.headers.getall("tracestate", ()))
+        current_trace.set(trace.child_trace if trace is not None else "")
         return trace
 
     def _end_trace(
@@ -577,7 +593,7 @@ class ApiServer:
         )
         self.tracer.span(
             f"{route.method} {route.path}",
-            trace.below,
+            trace.child_trace,
             trace.span_id,
             parent_id=trace.caller_span_id,
             start=now - took_s,
@@ -603,10 +619,10 @@ class ApiServer:
         if declared > getattr(self._settings, limit):
             raise self._too_large(limit)
         request.invite_body()
-        request.taken = data = await self._read_slowly(request, declared, limit)
+        request.taken = data = await self._read_in_chunks(request, declared, limit)
         return data
 
-    async def _read_slowly(self, request: ApiRequest, declared: int, limit: str) -> bytes:
+    async def _read_in_chunks(self, request: ApiRequest, declared: int, limit: str) -> bytes:
         body = bytearray()
         reserved = 0
         try:
@@ -625,7 +641,8 @@ class ApiServer:
             ) from None
         except web.RequestPayloadError as error:
             raise ApiError(
-                "malformed_http", f"the body's transfer is broken: {reason_of(error.__cause__ or error)}"
+                "malformed_http",
+                f"the body's transfer is broken: {describe_http_error(error.__cause__ or error)}",
             ) from None
         finally:
             self._bodies_bytes -= reserved
@@ -650,7 +667,7 @@ class ApiServer:
 
         A thread does what is big, one after the other, also when a client leaves in between: the event loop shares its
         processor with it."""
-        if size <= READ_AT_ONCE_BYTES_MAX:
+        if size <= INLINE_DECODE_BYTES_MAX:
             return work()
         reserved = self._reserve(size)
         try:
@@ -660,7 +677,7 @@ class ApiServer:
             self._bodies_bytes -= reserved
 
 
-def _fault(request_id: str, route: Route | None) -> Reply:
+def _internal_error_reply(request_id: str, route: Route | None) -> Reply:
     """For the exception that is being handled, which the log gets."""
     log.exception(
         "a request failed by a fault of ours",

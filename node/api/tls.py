@@ -13,12 +13,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from node.api.access_settings import AccessSettings
-from node.api.authentication import TENANT_NAME, Grants, Unauthenticated, printable
+from node.api.auth.authentication import TENANT_NAME, AuthenticatedIdentity, Unauthenticated, printable
+from node.api.auth.settings import AccessSettings
+from node.authorization.permissions import ROLES
 from node.errors import ThaiyyalError
-from node.identity.contexts import load_chain
-from node.identity.identity import Identity
-from node.rights.permissions import ROLES
+from node.identity.identity import NodeIdentity
+from node.identity.tls_contexts import load_chain
 
 log = logging.getLogger(__name__)
 
@@ -33,14 +33,14 @@ class ApiTlsInvalid(ThaiyyalError):
 class ApiTls:
     """Of one node. `context` is given to the server."""
 
-    def __init__(self, settings: AccessSettings, identity: Callable[[], Identity]) -> None:
+    def __init__(self, settings: AccessSettings, identity: Callable[[], NodeIdentity]) -> None:
         """Raises ApiTlsInvalid."""
         self._settings = settings
         self._identity = identity
-        self._source: object = None
-        self._newest = self.context = self._make()
-        self._source = self._look()
-        self.context.sni_callback = self._hand_over
+        self._loaded_version: object = None
+        self._newest = self.context = self._create_context()
+        self._loaded_version = self._certificate_version()
+        self.context.sni_callback = self._select_context
 
     @property
     def trusted(self) -> str:
@@ -50,12 +50,12 @@ class ApiTls:
         identity = self._identity()
         return b"".join((identity.ca_cert, *identity.also_trusted)).decode("ascii")
 
-    def _look(self) -> object:
+    def _certificate_version(self) -> object:
         """Something else as soon as there is another certificate."""
         files = [path for path in (self._settings.tls_cert, self._settings.tls_key) if path is not None]
         return [path.stat().st_mtime_ns for path in files] if files else self._identity().node_cert
 
-    def _make(self) -> ssl.SSLContext:
+    def _create_context(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         _load_files(context, self._settings)
@@ -81,21 +81,21 @@ class ApiTls:
     def _renew(self) -> bool:
         """The newest context from here on; False, with a line in the log, when the one before has to go on."""
         try:
-            source = self._look()
-            self._newest = self._make()
+            source = self._certificate_version()
+            self._newest = self._create_context()
         except (ApiTlsInvalid, OSError) as error:  # half written, perhaps: the next client tries again
             log.warning(
                 "the new certificate of the API cannot be used; the one before goes on",
                 extra={"event": "api.certificate_unusable", "reason": str(error)},
             )
             return False
-        self._source = source
+        self._loaded_version = source
         return True
 
-    def _hand_over(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> None:
+    def _select_context(self, connection: ssl.SSLObject, name: str | None, context: ssl.SSLContext) -> None:
         """Called by OpenSSL for each incoming handshake, with or without a server's name in it."""
         try:
-            changed = self._look() != self._source
+            changed = self._certificate_version() != self._loaded_version
         except OSError:
             changed = True
         if changed:
@@ -132,7 +132,7 @@ def _no_password() -> str:
 _FIELDS: Final = {"commonName": "CN", "organizationName": "O", "organizationalUnitName": "OU"}
 
 
-def grants_of_certificate(certificate: Mapping[str, Any]) -> Grants:
+def identity_of_certificate(certificate: Mapping[str, Any]) -> AuthenticatedIdentity:
     """Who a verified client certificate is for: CN the name, O the tenant (`*`: all), OU the role."""
     found = {
         _FIELDS[key]: value
@@ -147,4 +147,4 @@ def grants_of_certificate(certificate: Mapping[str, Any]) -> Grants:
         )
     issued_at = certificate.get("notBefore")
     login_at = float(ssl.cert_time_to_seconds(issued_at)) if issued_at else 0.0
-    return Grants(f"cert:{printable(name)}", "certificate", {tenant: role}, login_at=login_at)
+    return AuthenticatedIdentity(f"cert:{printable(name)}", "certificate", {tenant: role}, login_at=login_at)

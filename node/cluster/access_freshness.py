@@ -16,10 +16,10 @@ from typing import Final
 
 from node import clocks
 from node.caller import Caller
-from node.cluster import wire as engine_wire
-from node.cluster.facts import CallFace
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.near import wire
+from node.cluster.local_reads import wire
+from node.cluster.membership.facts import UnaryRpc
+from node.cluster.rpc import wire as engine_wire
 from node.errors import ThaiyyalError
 
 CUT_OFF_S_MAX: Final = 300.0
@@ -49,7 +49,7 @@ class AccessFreshness:
     def __init__(
         self,
         *,
-        calls: CallFace,
+        calls: UnaryRpc,
         watch: LeaderWatch,
         applied_index: Callable[[], int],
         is_leading: Callable[[], bool],
@@ -79,9 +79,11 @@ class AccessFreshness:
             if leader is None:
                 return False
             try:
-                request = engine_wire.encode(wire.PaceCall(False, []))
-                response = await self._calls.call(leader, wire.PACE, request, timeout_s=_CALL_TIMEOUT_S)
-                index = wire.decoded(response, wire.Pace).applied_index
+                request = engine_wire.encode(wire.LeaderProgressRequest(False, []))
+                response = await self._calls.call(
+                    leader, wire.LEADER_PROGRESS, request, timeout_s=_CALL_TIMEOUT_S
+                )
+                index = wire.decoded(response, wire.LeaderProgress).applied_index
             except ThaiyyalError:
                 return False
             deadline = self._clock() + _CATCH_UP_S

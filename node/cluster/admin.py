@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Literal, Protocol
 
+import msgspec
 from msgspec import Struct
 
-from node.cluster.shortfall import Outlook
+from node.cluster.regions.resilience_report import ResilienceReport
 
 MemberStatus = Literal["up", "deaf", "down", "joining", "unknown"]
 """`deaf`: gossip says it lives, but its task link does not answer: it gets no work. `unknown`: nobody leads, and the
@@ -44,8 +45,10 @@ class MemberView(Struct, frozen=True, kw_only=True):
     certificate_expires_at: float | None = None  # None: it has not told the leader that answers
     claimed_by: str = ""  # who else `paused_by` said to be
     clock_ahead_s: float | None = None  # of the voters' clocks together; None: it has not told the leader
-    has_walls: bool | None = None  # it can put steps behind them; None: it has not told the leader
-    why_no_walls: str = ""
+    has_sandbox: bool | None = msgspec.field(
+        default=None, name="has_walls"
+    )  # it can put steps behind them; None: it has not told the leader
+    why_no_sandbox: str = msgspec.field(default="", name="why_no_walls")
     gone_by: float | None = None  # it drains, and will be taken away then
     limits: Literal["kernel", "watched"] | None = (
         None  # who holds steps to their `resources`; None: it takes none
@@ -103,7 +106,7 @@ class ClusterAdmin(Protocol):
 
     async def members(self) -> list[MemberView]: ...
 
-    async def regions(self) -> Outlook | None:
+    async def regions(self) -> ResilienceReport | None:
         """Which losses of a region are survived, and where home is. None: nobody leads, or an earlier release."""
         ...
 

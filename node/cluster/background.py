@@ -9,34 +9,34 @@ from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeVar, runtime_checkable
 
 from node.cluster.control import ClusterControl
-from node.cluster.distances import Distances
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.name_settings import NameSettings
-from node.cluster.near.replica import NearReplica
-from node.cluster.packages import Catalog
+from node.cluster.local_reads.replica import LocalReadServer
+from node.cluster.package_cache import PackageCache
 from node.cluster.payloads.service import PayloadService
-from node.cluster.questions import Ask
-from node.cluster.silence import Silence
-from node.cluster.vault_keeper import VaultKeeper
+from node.cluster.regions.latency import LatencyTracker
+from node.cluster.regions.simulated_partition import SimulatedPartition
+from node.cluster.rpc.queries import LeaderCaller
+from node.cluster.vault_manager import VaultManager
+from node.cluster.workload_identity_settings import NameSettings
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest
-from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.commands import Command
 from node.coordinator.state.state import State
 from node.errors import ThaiyyalError, Unavailable
-from node.identity.keeper import IdentityKeeper
-from node.links import Calls
+from node.identity.manager import IdentityManager
+from node.language.steps.base import StepType
+from node.peers import PeerRpc
 from node.sites import Site
-from node.worker.door import Door
-from node.worker.hosts.hosts import Hosts
+from node.worker.broker.access_broker import AccessBroker
+from node.worker.hosts.manager import HostManager
 from node.worker.messages import LogLine
 from node.worker.settings import WorkerSettings
-from workflow.steps.base import StepType
 
 T = TypeVar("T")
 
 
-class Start(Protocol):
+class ExecutionStarter(Protocol):
     """See `Engine.start`."""
 
     async def __call__(
@@ -61,21 +61,21 @@ class StepLogArchive(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Around:
+class NodeContext:
     """The node, as its parts see it."""
 
     node_id: str
     cluster_id: str
-    keeper: IdentityKeeper
+    identity_manager: IdentityManager
     api_url: Callable[[], str]  # of this node, for everybody; once it listens
     names: NameSettings
     data_dir: Path
-    ask: Ask
-    start: Start
-    calls: Calls
+    call_leader: LeaderCaller
+    start: ExecutionStarter
+    calls: PeerRpc
     watch: LeaderWatch
-    distances: Distances  # to other nodes and regions
-    silence: Silence  # for drills
+    distances: LatencyTracker  # to other nodes and regions
+    simulated_partition: SimulatedPartition  # for drills
     control: Callable[[], ClusterControl]  # once the parts run
     coordinator: Coordinator | None  # of a node that holds the log
     voters: Callable[[], frozenset[str]]
@@ -85,39 +85,43 @@ class Around:
     site: Site
     learners: Callable[[], frozenset[str]]
     level: Callable[[], int]  # of the cluster; 1 also on a worker that no leader has told yet
-    door: Door  # by which the steps that run here reach what is outside
-    hosts: Hosts  # in which the code of step packages runs
-    vault: VaultKeeper
+    access_broker: AccessBroker  # by which the steps that run here reach what is outside
+    hosts: HostManager  # in which the code of step packages runs
+    vault: VaultManager
     payloads: PayloadService
-    catalog: Catalog  # of step packages
+    catalog: PackageCache  # of step packages
     worker: WorkerSettings
-    say: Callable[[list[LogLine]], None]  # lines of attempts, as if steps had said them
-    chosen: Callable[[], dict[str, str]]  # its settings that are not the defaults, without secrets; blocks
-    tell: Callable[[Reported], None]  # the audit log, of what leaves no command
+    write_step_logs: Callable[[list[LogLine]], None]  # lines of attempts, as if steps had said them
+    changed_settings: Callable[
+        [], dict[str, str]
+    ]  # its settings that are not the defaults, without secrets; blocks
+    report_audit_event: Callable[[ReportedCall], None]  # the audit log, of what leaves no command
     python_steps: Mapping[str, StepType]  # of its own modules
-    background: Mapping[str, Part]  # by the names of their features; all are there when one of them runs
-    near: NearReplica | None = None  # its replica, as it answers the readers of its region
+    background: Mapping[
+        str, BackgroundService
+    ]  # by the names of their features; all are there when one of them runs
+    local_replica: LocalReadServer | None = None  # its replica, as it answers the readers of its region
 
     def full_voters(self) -> frozenset[str]:
         """Those that are no witnesses."""
         return self.voters() - self.witnesses()
 
-    def part(self, kind: type[T]) -> T:
+    def service(self, kind: type[T]) -> T:
         """What another feature does in the background. Raises Unavailable."""
-        for part in self.background.values():
-            if isinstance(part, kind):
-                return part
+        for service in self.background.values():
+            if isinstance(service, kind):
+                return service
         raise Unavailable(f"this node has no {kind.__name__}")
 
 
-class Part:
+class BackgroundService:
     """What a part has no use for it leaves out."""
 
-    is_for_leading: ClassVar[bool] = False
+    skip_on_witness: ClassVar[bool] = False
     """Its `run` does nothing for a node that neither leads nor runs steps: a witness leaves it out."""
 
     @classmethod
-    def of(cls, node: Around) -> Self:
+    def of(cls, node: NodeContext) -> Self:
         """Before the node listens to anybody."""
         raise NotImplementedError
 
@@ -130,7 +134,7 @@ class Part:
         """Until cancelled. What ends by itself ends the node."""
         await asyncio.Event().wait()
 
-    async def let_go(self) -> None:
+    async def prepare_stop(self) -> None:
         """The node is about to stop, and all of it still works: end what needs its hosts, in two seconds at most."""
 
     async def drain(self) -> None:
@@ -139,7 +143,7 @@ class Part:
     async def close(self) -> None:
         """After `run` has ended."""
 
-    def sends(self) -> str:
+    def unrecorded_sends(self) -> str:
         """Asked again and again while a drill holds all writes (`Regions.holds_writes`), before it changes the leader:
         what this one has sent to the outside and not recorded yet, for people; "": nothing."""
         return ""
@@ -148,8 +152,8 @@ class Part:
         """For the metrics, under the name of the feature."""
         return {}
 
-    def take(self, lines: list[LogLine]) -> None:
+    def on_step_logs(self, lines: list[LogLine]) -> None:
         """Steps that run here have said this."""
 
-    def tell(self, call: Reported) -> None:
+    def on_audit_event(self, call: ReportedCall) -> None:
         """A call has left no command in the log."""

@@ -20,30 +20,31 @@ from typing import Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Struct
 
-from node.cluster import facts, leading
 from node.cluster.admin import ClusterView, MemberView, TokenView
-from node.cluster.arrivals import Arrivals
-from node.cluster.asking import Asker
-from node.cluster.autopilot import Memory, majority, may_take_votes, removal_is_safe
 from node.cluster.control_settings import ControlSettings
-from node.cluster.faces import (
+from node.cluster.interfaces import (
     ControlCalls,
-    GossipFace,
-    LogFace,
-    MembersFace,
-    MeshFace,
+    GossipStateSource,
+    MembershipStore,
     OnLeft,
-    RotationFace,
-    WorkersFace,
+    PeerStatusSource,
+    RaftControl,
+    RotationControl,
+    WorkerDirectory,
 )
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.lens import ClusterLens
-from node.cluster.shortfall import Outlook, called, cost_of_stopping
-from node.cluster.siting import DistancesFace, Siting
-from node.cluster.steering import Steering
-from node.cluster.voters_clocks import VotersClocks
+from node.cluster.membership import facts
+from node.cluster.membership.autopilot import AutopilotMemory, is_eligible_voter, majority, removal_is_safe
+from node.cluster.membership.controller import MembershipController
+from node.cluster.membership.observer import ClusterObserver
+from node.cluster.membership.quorum_clock import QuorumClock
+from node.cluster.regions import leader_placement
+from node.cluster.regions.planner import RegionLatencySource, RegionPlanner
+from node.cluster.regions.resilience_report import ResilienceReport, cost_of_stopping, region_display_name
+from node.cluster.regions.start_counter import StartCounter
+from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.clock import SystemClock
-from node.coordinator.state.members import Member, Token
+from node.coordinator.state.cluster.members import ClusterMember, StoredJoinToken
 from node.errors import (
     Conflict,
     NotFound,
@@ -61,7 +62,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class _Node(Struct, frozen=True):
+class _NodeRequest(Struct, frozen=True):
     node: str
     on: bool = True
     force: bool = False
@@ -69,30 +70,30 @@ class _Node(Struct, frozen=True):
     within_s: float | None = None  # of a drain
 
 
-class _Replace(Struct, frozen=True):
+class _RotateRequest(Struct, frozen=True):
     what: Literal["ca", "gossip_keys"]
     finish: bool = False
 
 
-class _Pause(Struct, frozen=True):
+class _PauseRequest(Struct, frozen=True):
     node: str
     on: bool = True
     by: str = ""
     reason: str = ""
 
 
-class _To(Struct, frozen=True):
+class _TransferRequest(Struct, frozen=True):
     to: str | None = None
 
 
-class _NewToken(Struct, frozen=True):
+class _TokenRequest(Struct, frozen=True):
     role: Literal["voter", "worker", "any"]
     ttl_s: float
     uses: int
     note: str = ""
 
 
-class _None(Struct, frozen=True):
+class _EmptyRequest(Struct, frozen=True):
     pass
 
 
@@ -110,18 +111,18 @@ class ClusterControl:
         version: str,
         calls: ControlCalls,
         watch: LeaderWatch,
-        coordinator: MembersFace | None,
-        workers: WorkersFace | None,
-        gossip: GossipFace,
-        mesh: MeshFace,
-        rotation: RotationFace | None = None,
+        coordinator: MembershipStore | None,
+        workers: WorkerDirectory | None,
+        gossip: GossipStateSource,
+        mesh: PeerStatusSource,
+        rotation: RotationControl | None = None,
         token_text: Callable[[bytes], str],
         on_left: OnLeft,
         settings: ControlSettings | None = None,
         clock: Callable[[], float] | None = None,
         rng: random.Random | None = None,
-        distances: DistancesFace | None = None,
-        arrivals: Arrivals | None = None,
+        distances: RegionLatencySource | None = None,
+        arrivals: StartCounter | None = None,
     ) -> None:
         """`coordinator`, `workers`, `rotation`: None on nodes without a log. `token_text` makes the text of
         a join token of its secret. `on_left` is called once when this node has left: it should end then."""
@@ -139,18 +140,18 @@ class ClusterControl:
         self._clock = clock or asyncio.get_running_loop().time
         self._leaderless_since: float | None = self._clock() if watch.leader_id is None else None
         watch.add_listener(self._leader_changed)
-        self._asker = Asker(calls, watch, clock=self._clock, rng=rng)
-        self._log: LogFace | None = None
+        self._leader_client = LeaderClient(calls, watch, clock=self._clock, rng=rng)
+        self._log: RaftControl | None = None
         clocks = coordinator.clock if coordinator is not None else SystemClock()
-        self._book = facts.FactsBook(clocks.monotonic)
-        self._voters_clocks = VotersClocks(node_id, clocks, self._book, self._voters)
-        self._siting = None
+        self._facts_registry = facts.NodeFactsRegistry(clocks.monotonic)
+        self._voters_clocks = QuorumClock(node_id, clocks, self._facts_registry, self._voters)
+        self._region_planner = None
         if coordinator is not None:
             autopilot = self._settings.autopilot
-            self._siting = Siting(
+            self._region_planner = RegionPlanner(
                 coordinator, distances=distances, arrivals=arrivals, settings=autopilot, clock=self._clock
             )
-        self._lens = ClusterLens(
+        self._observer = ClusterObserver(
             node_id=node_id,
             cluster_id=cluster_id,
             version=version,
@@ -159,29 +160,29 @@ class ClusterControl:
             gossip=gossip,
             mesh=mesh,
             rotation=rotation,
-            book=self._book,
+            book=self._facts_registry,
             clocks=self._voters_clocks,
             settings=self._settings.autopilot,
-            siting=self._siting,
+            region_planner=self._region_planner,
         )
-        self.steering = Steering(
+        self.membership = MembershipController(
             coordinator=coordinator,
-            lens=self._lens,
+            observer=self._observer,
             settings=self._settings,
             clock=self._clock,
-            siting=self._siting,
+            region_planner=self._region_planner,
         )
         self._leaving = asyncio.Event()
         if coordinator is not None:
-            coordinator.set_relief(self.steering.relief_s)
+            coordinator.set_relief(self.membership.relief_s)
             coordinator.set_wall(self._voters_clocks.now)
             self._serve()
 
-    def attach_log(self, log: LogFace) -> None:
+    def attach_log(self, log: RaftControl) -> None:
         """The log is open: from now on this node may lead."""
         self._log = log
-        self._lens.attach_log(log)
-        self.steering.attach_log(log)
+        self._observer.attach_log(log)
+        self.membership.attach_log(log)
 
     # ---- running ----------------------------------------------------------------------------------------------
 
@@ -190,9 +191,9 @@ class ClusterControl:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._leave_when_asked(), name="cluster-leave")
             if self._coordinator is not None:
-                group.create_task(self.steering.run(), name="cluster-autopilot")
+                group.create_task(self.membership.run(), name="cluster-autopilot")
                 group.create_task(
-                    facts.tell_facts(
+                    facts.report_facts(
                         self._node_id,
                         self._calls,
                         self._watch,
@@ -211,7 +212,7 @@ class ClusterControl:
             history_complete=self._coordinator.history_complete
             and self._coordinator.payloads_complete()
             and self._coordinator.segments_complete(),
-            storage_full=self.steering.is_full(),
+            storage_full=self.membership.is_full(),
             wall=self._coordinator.clock.wall(),
             has_keys=self._coordinator.has_keys,
             value_awaited_s=self._coordinator.payloads_awaited_s() or msgspec.UNSET,
@@ -225,27 +226,31 @@ class ClusterControl:
     async def view(self) -> ClusterView:
         """See ClusterAdmin. Without a leader: what this node knows."""
         try:
-            return await self._ask("view", _None(), ClusterView, patience_s=self._settings.view_patience_s)
-        except (Unavailable, NotLeader):
-            if self._log is None:
-                raise
-            return self._lens.view_without_leader(self._leaderless_s())
-
-    async def members(self) -> list[MemberView]:
-        """See ClusterAdmin. Without a leader: what this node knows."""
-        try:
-            return await self._ask(
-                "members", _None(), list[MemberView], patience_s=self._settings.view_patience_s
+            return await self._call_leader(
+                "view", _EmptyRequest(), ClusterView, patience_s=self._settings.view_patience_s
             )
         except (Unavailable, NotLeader):
             if self._log is None:
                 raise
-            return self._lens.members_without_leader()
+            return self._observer.view_without_leader(self._leaderless_s())
 
-    async def regions(self) -> Outlook | None:
+    async def members(self) -> list[MemberView]:
+        """See ClusterAdmin. Without a leader: what this node knows."""
+        try:
+            return await self._call_leader(
+                "members", _EmptyRequest(), list[MemberView], patience_s=self._settings.view_patience_s
+            )
+        except (Unavailable, NotLeader):
+            if self._log is None:
+                raise
+            return self._observer.members_without_leader()
+
+    async def regions(self) -> ResilienceReport | None:
         """See ClusterAdmin."""
         try:
-            return await self._ask("regions", _None(), Outlook, patience_s=self._settings.view_patience_s)
+            return await self._call_leader(
+                "regions", _EmptyRequest(), ResilienceReport, patience_s=self._settings.view_patience_s
+            )
         except (Unavailable, NotLeader, OutcomeUnknown):
             return None
 
@@ -254,7 +259,7 @@ class ClusterControl:
         return 0.0 if self._leaderless_since is None else self._clock() - self._leaderless_since
 
     def _leader_changed(self, leader_id: str | None, term: int) -> None:
-        self._voters_clocks.begin()
+        self._voters_clocks.reset()
         if leader_id is not None:
             self._leaderless_since = None
         elif self._leaderless_since is None:
@@ -264,34 +269,34 @@ class ClusterControl:
         self, *, role: Literal["voter", "worker", "any"], ttl_s: float, uses: int, note: str
     ) -> TokenView:
         """See ClusterAdmin. May leave an unused token behind when the leader is lost meanwhile: its text is nowhere."""
-        return await self._ask("create_token", _NewToken(role, ttl_s, uses, note), TokenView)
+        return await self._call_leader("create_token", _TokenRequest(role, ttl_s, uses, note), TokenView)
 
     async def tokens(self) -> list[TokenView]:
         """See ClusterAdmin."""
-        return await self._ask("tokens", _None(), list[TokenView])
+        return await self._call_leader("tokens", _EmptyRequest(), list[TokenView])
 
     async def revoke_token(self, token_id: str) -> None:
         """See ClusterAdmin. Raises NotFound."""
-        await self._ask_once_done("revoke_token", _Node(token_id))
+        await self._call_delete("revoke_token", _NodeRequest(token_id))
 
     async def drain(self, node: str, *, on: bool, within_s: float | None = None) -> MemberView:
         """See ClusterAdmin."""
-        return await self._ask("drain", _Node(node, on=on, within_s=within_s), MemberView)
+        return await self._call_leader("drain", _NodeRequest(node, on=on, within_s=within_s), MemberView)
 
     async def pause(self, node: str, *, on: bool, by: str, reason: str) -> MemberView:
         """See ClusterAdmin."""
-        return await self._ask("pause", _Pause(node, on, by, reason), MemberView)
+        return await self._call_leader("pause", _PauseRequest(node, on, by, reason), MemberView)
 
     async def leave(self) -> None:
         """See ClusterAdmin. The flag is set when it returns; `run` does the rest."""
-        await self._ask("leave", _Node(self._node_id), None)
+        await self._call_leader("leave", _NodeRequest(self._node_id), None)
         self._leaving.set()
 
     async def transfer_leadership(self, to: str | None) -> str:
         """See ClusterAdmin."""
         before = (self._watch.leader_id, self._watch.term)
         try:
-            return await self._ask("transfer", _To(to), str, repeatable=to is not None)
+            return await self._call_leader("transfer", _TransferRequest(to), str, repeatable=to is not None)
         except OutcomeUnknown:
             # The link to the old leader broke. If there is a new one, leadership has moved, which was asked for.
             leader = await self._watch.wait(self._settings.view_patience_s)
@@ -301,45 +306,45 @@ class ClusterControl:
 
     async def remove(self, node: str, *, force: bool) -> None:
         """See ClusterAdmin."""
-        found = await self._ask("find", _Node(node), MemberView)
-        await self._ask_once_done("remove", _Node(found.id, force=force))
+        found = await self._call_leader("find", _NodeRequest(node), MemberView)
+        await self._call_delete("remove", _NodeRequest(found.id, force=force))
 
     async def revoke(self, node: str) -> None:
         """See ClusterAdmin."""
-        found = await self._ask("find", _Node(node), MemberView)
-        await self._ask_once_done("remove", _Node(found.id, force=True, revoke=True))
+        found = await self._call_leader("find", _NodeRequest(node), MemberView)
+        await self._call_delete("remove", _NodeRequest(found.id, force=True, revoke=True))
 
     async def replace_trust(self, what: Literal["ca", "gossip_keys"], *, finish: bool) -> str:
         """See ClusterAdmin."""
-        return await self._ask("replace_trust", _Replace(what, finish), str)
+        return await self._call_leader("replace_trust", _RotateRequest(what, finish), str)
 
     async def backup(
         self, *, with_keys: bool = False, with_audit: bool = False, with_logs: bool = False
     ) -> AsyncIterator[bytes]:
         """See ClusterAdmin: of the leader. Ends with an error when the leader is lost meanwhile."""
         leader = await self._watch.wait(self._settings.patience_s)
-        asked = b" ".join([b"keys"] * with_keys + [b"audit"] * with_audit + [b"logs"] * with_logs)
-        async for chunk in self._calls.stream(leader, "admin.backup", asked):
+        request = b" ".join([b"keys"] * with_keys + [b"audit"] * with_audit + [b"logs"] * with_logs)
+        async for chunk in self._calls.stream(leader, "admin.backup", request):
             yield chunk
 
-    async def _ask(
+    async def _call_leader(
         self,
         method: str,
-        question: Struct,
-        answer: type[T] | None,
+        request: Struct,
+        response_type: type[T] | None,
         *,
         patience_s: float | None = None,
         repeatable: bool = True,
     ) -> T:
-        raw = await self._asker.ask(
+        raw = await self._leader_client.call(
             f"admin.{method}",
-            _encode(question),
+            _encode(request),
             patience_s=self._settings.patience_s if patience_s is None else patience_s,
             repeatable=repeatable,
         )
-        return msgspec.msgpack.decode(raw, type=answer)  # type: ignore[arg-type, return-value, unused-ignore]
+        return msgspec.msgpack.decode(raw, type=response_type)  # type: ignore[arg-type, return-value, unused-ignore]
 
-    async def _ask_once_done(self, method: str, question: Struct, *, patience_s: float | None = None) -> None:
+    async def _call_delete(self, method: str, request: Struct, *, patience_s: float | None = None) -> None:
         """For what is NotFound once it is done: after an answer that was lost that means success."""
         second = False
 
@@ -348,9 +353,9 @@ class ClusterControl:
             second = True
 
         try:
-            await self._asker.ask(
+            await self._leader_client.call(
                 f"admin.{method}",
-                _encode(question),
+                _encode(request),
                 patience_s=self._settings.patience_s if patience_s is None else patience_s,
                 repeatable=True,
                 once_unknown=note,
@@ -396,7 +401,7 @@ class ClusterControl:
         tasks_until = self._clock() + self._settings.leave_drain_s
         while True:
             try:
-                me = await self._ask("find", _Node(self._node_id), MemberView)
+                me = await self._call_leader("find", _NodeRequest(self._node_id), MemberView)
                 if not me.draining:
                     log.info("the drain was taken back; this node stays", extra={"event": "cluster.stays"})
                     return False
@@ -404,8 +409,8 @@ class ClusterControl:
                     self._clock() >= tasks_until and me.vote in ("none", "standby", "learner")
                 )
                 if idle:
-                    question = _Node(self._node_id, force=True)
-                    await self._ask_once_done("remove", question, patience_s=self._settings.leave_patience_s)
+                    request = _NodeRequest(self._node_id, force=True)
+                    await self._call_delete("remove", request, patience_s=self._settings.leave_patience_s)
                     return True
             except NotFound:
                 return True  # somebody has removed it meanwhile
@@ -416,45 +421,45 @@ class ClusterControl:
     # ---- what operators ask: on the leader ------------------------------------------------------------------------
 
     def _serve(self) -> None:
-        self._calls.serve(facts.METHOD, self._book.take)
-        self._answer("view", _None, self._on_view)
-        self._answer("members", _None, self._on_members)
-        self._answer("regions", _None, self._on_regions)
-        self._answer("find", _Node, self._on_find)
-        self._answer("create_token", _NewToken, self._on_create_token)
-        self._answer("tokens", _None, self._on_tokens)
-        self._answer("revoke_token", _Node, self._on_revoke_token)
-        self._answer("drain", _Node, self._on_drain)
-        self._answer("pause", _Pause, self._on_pause)
-        self._answer("leave", _Node, self._on_leave)
-        self._answer("transfer", _To, self._on_transfer)
-        self._answer("remove", _Node, self._on_remove)
-        self._answer("replace_trust", _Replace, self._on_replace_trust)
+        self._calls.serve(facts.METHOD, self._facts_registry.handle_report)
+        self._register("view", _EmptyRequest, self._on_view)
+        self._register("members", _EmptyRequest, self._on_members)
+        self._register("regions", _EmptyRequest, self._on_regions)
+        self._register("find", _NodeRequest, self._on_find)
+        self._register("create_token", _TokenRequest, self._on_create_token)
+        self._register("tokens", _EmptyRequest, self._on_tokens)
+        self._register("revoke_token", _NodeRequest, self._on_revoke_token)
+        self._register("drain", _NodeRequest, self._on_drain)
+        self._register("pause", _PauseRequest, self._on_pause)
+        self._register("leave", _NodeRequest, self._on_leave)
+        self._register("transfer", _TransferRequest, self._on_transfer)
+        self._register("remove", _NodeRequest, self._on_remove)
+        self._register("replace_trust", _RotateRequest, self._on_replace_trust)
 
-    def _answer(self, method: str, question: type[T], answer: Callable[[T], Awaitable[Any]]) -> None:
-        decode = msgspec.msgpack.Decoder(question).decode
+    def _register(self, method: str, request_type: type[T], handle: Callable[[T], Awaitable[Any]]) -> None:
+        decode = msgspec.msgpack.Decoder(request_type).decode
 
         async def handler(sender: str, payload: bytes) -> bytes:
             self._check_leading()
             try:
-                asked = decode(payload)
+                request = decode(payload)
             except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 raise RequestInvalid(f"{sender} asked what cannot be read: {error}") from error
             if method == "remove":
-                self._refuse_strangers(sender, asked)
+                self._check_may_remove(sender, request)
             try:
-                return _encode(await answer(asked))
+                return _encode(await handle(request))
             except log_errors.RaftError as error:
-                raise _translated(error) from error
+                raise _translate_raft_error(error) from error
 
         self._calls.serve(f"admin.{method}", handler)
 
-    def _refuse_strangers(self, sender: str, asked: Any) -> None:
+    def _check_may_remove(self, sender: str, request: Any) -> None:
         """A worker may remove itself, as it does when it leaves. A removal cannot be undone, and one that was broken
         into could take all others away."""
-        coordinator, _ = self._here()
+        coordinator, _ = self._coordinator_and_log()
         roles = {member.id: member.role for member in coordinator.members()}
-        if roles.get(sender) == "worker" and asked.node != sender:
+        if roles.get(sender) == "worker" and request.node != sender:
             raise RequestInvalid(
                 f"{sender} is a worker, and may remove no other node; ask a node that may vote "
                 "(`thaiyyal-node members` shows them)",
@@ -463,74 +468,80 @@ class ClusterControl:
             )
 
     def _check_leading(self) -> None:
-        if not self.steering.leads():
+        if not self.membership.leads():
             leader = self._watch.leader_id if self._watch.leader_id != self._node_id else None
             where = f"ask {leader}" if leader else "no leader is known yet"
             raise NotLeader(f"{self._node_id} does not lead the cluster; {where}", leader_id=leader)
 
-    def _here(self) -> tuple[MembersFace, LogFace]:
+    def _coordinator_and_log(self) -> tuple[MembershipStore, RaftControl]:
         assert self._coordinator is not None
         assert self._log is not None
         return self._coordinator, self._log
 
-    async def _on_view(self, _: _None) -> ClusterView:
-        return self._lens.view(self.steering.look_again(), self.steering.last_decision.next, self._clock())
+    async def _on_view(self, _: _EmptyRequest) -> ClusterView:
+        return self._observer.view(
+            self.membership.observe_now(), self.membership.last_decision.next, self._clock()
+        )
 
-    async def _on_regions(self, _: _None) -> Outlook:
-        assert self._siting is not None
-        return self._siting.outlook(self._lens.cluster_now(), self.steering.look_again(), self.steering.plans)
+    async def _on_regions(self, _: _EmptyRequest) -> ResilienceReport:
+        assert self._region_planner is not None
+        return self._region_planner.resilience_report(
+            self._observer.cluster_now(), self.membership.observe_now(), self.membership.plans
+        )
 
-    async def _on_members(self, _: _None) -> list[MemberView]:
-        return self._lens.members(self.steering.look_again(), self._clock())
+    async def _on_members(self, _: _EmptyRequest) -> list[MemberView]:
+        return self._observer.members(self.membership.observe_now(), self._clock())
 
-    async def _on_find(self, asked: _Node) -> MemberView:
-        return self._member_view(self._find(asked.node).id)
+    async def _on_find(self, request: _NodeRequest) -> MemberView:
+        return self._member_view(self._find(request.node).id)
 
-    def _find(self, node: str) -> Member:
-        coordinator, _ = self._here()
-        return resolve(coordinator.members(), node)
+    def _find(self, node: str) -> ClusterMember:
+        coordinator, _ = self._coordinator_and_log()
+        return resolve_member(coordinator.members(), node)
 
     def _member_view(self, node_id: str) -> MemberView:
-        for view in self._lens.members(self.steering.look_again(), self._clock()):
+        for view in self._observer.members(self.membership.observe_now(), self._clock()):
             if view.id == node_id:
                 return view
         raise NotFound(f"{node_id} is not a member any more")
 
-    async def _on_create_token(self, asked: _NewToken) -> TokenView:
-        coordinator, _ = self._here()
-        secret, token = await coordinator.create_token(asked.role, asked.ttl_s, asked.uses, asked.note)
+    async def _on_create_token(self, request: _TokenRequest) -> TokenView:
+        coordinator, _ = self._coordinator_and_log()
+        secret, token = await coordinator.create_token(
+            request.role, request.ttl_s, request.uses, request.note
+        )
         return _token_view(token, self._token_text(secret))
 
-    async def _on_tokens(self, _: _None) -> list[TokenView]:
-        coordinator, _log = self._here()
+    async def _on_tokens(self, _: _EmptyRequest) -> list[TokenView]:
+        coordinator, _log = self._coordinator_and_log()
         return [_token_view(token, None) for token in await coordinator.list_tokens()]
 
-    async def _on_revoke_token(self, asked: _Node) -> None:
-        coordinator, _ = self._here()
+    async def _on_revoke_token(self, request: _NodeRequest) -> None:
+        coordinator, _ = self._coordinator_and_log()
         for token in await coordinator.list_tokens():
-            if token.id == asked.node:
+            if token.id == request.node:
                 await coordinator.revoke_token(token.hash)
                 return
-        raise NotFound(f"no join token has the id {asked.node!r}")
+        raise NotFound(f"no join token has the id {request.node!r}")
 
-    async def _on_drain(self, asked: _Node) -> MemberView:
-        coordinator, _ = self._here()
-        member = self._find(asked.node)
-        if asked.on and not member.draining:
+    async def _on_drain(self, request: _NodeRequest) -> MemberView:
+        coordinator, _ = self._coordinator_and_log()
+        member = self._find(request.node)
+        if request.on and not member.draining:
             self._refuse_last(member, "drain")
-        await coordinator.drain_member(member.id, asked.on, within_s=asked.within_s)
-        self.steering.poke()
+        await coordinator.drain_member(member.id, request.on, within_s=request.within_s)
+        self.membership.poke()
         return self._member_view(member.id)
 
-    async def _on_pause(self, asked: _Pause) -> MemberView:
-        coordinator, _ = self._here()
-        member = self._find(asked.node)
-        await coordinator.pause_member(member.id, asked.on, by=asked.by, reason=asked.reason)
+    async def _on_pause(self, request: _PauseRequest) -> MemberView:
+        coordinator, _ = self._coordinator_and_log()
+        member = self._find(request.node)
+        await coordinator.pause_member(member.id, request.on, by=request.by, reason=request.reason)
         return self._member_view(member.id)
 
-    async def _on_leave(self, asked: _Node) -> None:
-        coordinator, _ = self._here()
-        member = self._find(asked.node)
+    async def _on_leave(self, request: _NodeRequest) -> None:
+        coordinator, _ = self._coordinator_and_log()
+        member = self._find(request.node)
         if len(coordinator.members()) == 1:
             raise Conflict(
                 f"{member.id} is the only node of the cluster: nothing would be left of it. Stop it with Ctrl-C or "
@@ -538,11 +549,11 @@ class ClusterControl:
             )
         self._refuse_last(member, "leave")
         await coordinator.drain_member(member.id, True)
-        self.steering.poke()
+        self.membership.poke()
 
-    def _refuse_last(self, member: Member, verb: str) -> None:
+    def _refuse_last(self, member: ClusterMember, verb: str) -> None:
         """Conflict when nothing would run, or nobody could vote, without `member`."""
-        coordinator, _ = self._here()
+        coordinator, _ = self._coordinator_and_log()
         others = [other for other in coordinator.members() if other.id != member.id]
         if not others:
             raise Conflict(
@@ -554,32 +565,34 @@ class ClusterControl:
                 f"{member.id} cannot {verb}: it is the only node that runs tasks. Let another node with slots join "
                 "first (thaiyyal-node start --join …), or end the drain of one (thaiyyal-node drain NODE --off)"
             )
-        seats = self._lens.cluster_now().seats
+        seats = self._observer.cluster_now().seats
         votes = any(seat.id == member.id and seat.vote == "voter" for seat in seats)
-        heirs = [seat for seat in seats if seat.id != member.id and may_take_votes(seat) and seat.alive]
-        if votes and heirs and all(seat.is_witness for seat in heirs):
+        successors = [
+            seat for seat in seats if seat.id != member.id and is_eligible_voter(seat) and seat.alive
+        ]
+        if votes and successors and all(seat.is_witness for seat in successors):
             raise Conflict(
                 f"{member.id} cannot {verb}: only witnesses would be left, and a witness does not lead. Let another "
                 "node with role voter join first (thaiyyal-node start --join … --region NAME)"
             )
-        if votes and not heirs:
+        if votes and not successors:
             raise Conflict(
                 f"{member.id} cannot {verb}: no other node lives that may vote, so the cluster would stop. Let another "
                 "node with role voter join first (thaiyyal-node start --join …), or end the drain of one "
                 "(thaiyyal-node drain NODE --off)"
             )
 
-    async def _on_transfer(self, asked: _To) -> str:
-        _, replicated = self._here()
-        memory = self.steering.look_again()
-        heirs = self._heirs_for_people(memory)
-        if asked.to is None:
-            if not heirs:
+    async def _on_transfer(self, request: _TransferRequest) -> str:
+        _, replicated = self._coordinator_and_log()
+        memory = self.membership.observe_now()
+        successors = self._manual_transfer_targets(memory)
+        if request.to is None:
+            if not successors:
                 raise Conflict(
                     "there is no other voter that lives and keeps up to hand leadership to; see `thaiyyal-node members`"
                 )
-            return await replicated.transfer_leadership(heirs[0])
-        target = self._find(asked.to)
+            return await replicated.transfer_leadership(successors[0])
+        target = self._find(request.to)
         if target.id == self._node_id:
             return target.id
         self._refuse_site(target)
@@ -590,43 +603,46 @@ class ClusterControl:
             )
         if target.draining:
             raise Conflict(f"{target.id} drains; end that first (thaiyyal-node drain {target.id} --off)")
-        if target.id not in heirs:
+        if target.id not in successors:
             raise Conflict(
                 f"{target.id} does not answer or is behind, so it cannot lead now; try again later"
             )
         return await replicated.transfer_leadership(target.id)
 
-    def _heirs_for_people(self, memory: Memory) -> list[str]:
+    def _manual_transfer_targets(self, memory: AutopilotMemory) -> list[str]:
         """Not those of a drained region. The end of a drill gives the office back to the region that it silenced."""
-        now = self._lens.cluster_now()
-        if (regions := self._lens.regions_now(now)) is None:
-            return self._lens.heirs(memory)
-        drill = self._here()[0].state.regions.drill
+        now = self._observer.cluster_now()
+        if (regions := self._observer.regions_now(now)) is None:
+            return self._observer.successors(memory)
+        drill = self._coordinator_and_log()[0].state.regions.drill
         if drill is not None and drill.phase != "returning":
             raise Conflict(
-                f"a drill of {called(drill.region)} runs, and the leader is not moved meanwhile; wait, or end it "
+                f"a drill of {region_display_name(drill.region)} runs, "
+                "and the leader is not moved meanwhile; wait, or end it "
                 f"(thaiyyal-node regions drill {drill.region} --end)"
             )
-        return [seat.id for seat in leading.lasting_heirs(now, replace(regions, drill=None), memory)]
+        return [
+            seat.id for seat in leader_placement.stable_successors(now, replace(regions, drill=None), memory)
+        ]
 
-    def _refuse_site(self, target: Member) -> None:
+    def _refuse_site(self, target: ClusterMember) -> None:
         site = site_of(target.labels)
         if site.is_witness:
             raise Conflict(
                 f"{target.id} is a witness: it votes and keeps the log, but never leads. Name another voter, or none"
             )
-        if site.region in self._here()[0].state.regions.drained:
+        if site.region in self._coordinator_and_log()[0].state.regions.drained:
             raise Conflict(
                 f"{target.id} stands in {site.region}, which is drained; end that first "
                 f"(thaiyyal-node regions undrain {site.region})"
             )
 
-    async def _on_remove(self, asked: _Node) -> None:
-        coordinator, replicated = self._here()
-        member = self._find(asked.node)
+    async def _on_remove(self, request: _NodeRequest) -> None:
+        coordinator, replicated = self._coordinator_and_log()
+        member = self._find(request.node)
         view = self._member_view(member.id)
         lives = view.status in ("up", "deaf") or view.gossip in ("alive", "suspect")
-        if lives and not view.drained and not asked.force:
+        if lives and not view.drained and not request.force:
             raise Conflict(
                 f"{member.id} lives and is not drained: run `thaiyyal-node drain {member.id} --wait` first, or "
                 "remove it with --force (its running tasks are then lost)" + self._cost_in_regions(member.id)
@@ -635,22 +651,22 @@ class ClusterControl:
         if member.id in status.voters:
             self._refuse_unsafe_removal(member.id)
             if member.id == self._node_id:
-                heirs = self._lens.heirs(self.steering.look_again())
-                if not heirs:
+                successors = self._observer.successors(self.membership.observe_now())
+                if not successors:
                     raise Conflict(
                         f"{member.id} leads, and no other voter can take over now; try again later"
                     )
-                leader = await replicated.transfer_leadership(heirs[0])
+                leader = await replicated.transfer_leadership(successors[0])
                 raise NotLeader(f"{member.id} has handed leadership over; ask {leader}", leader_id=leader)
         await self._expel(member.id)
-        await coordinator.remove_member(member.id, revoked=asked.revoke)
+        await coordinator.remove_member(member.id, revoked=request.revoke)
         await self._wait_out_of_log(member.id)
 
-    async def _on_replace_trust(self, asked: _Replace) -> str:
+    async def _on_replace_trust(self, request: _RotateRequest) -> str:
         if self._rotation is None:
             raise Unavailable(f"{self._node_id} has no keys to replace")
-        if asked.what == "ca":
-            return await self._rotation.replace_ca(finish=asked.finish)
+        if request.what == "ca":
+            return await self._rotation.replace_ca(finish=request.finish)
         return await self._rotation.replace_gossip_keys()
 
     async def _expel(self, node_id: str) -> None:
@@ -666,13 +682,13 @@ class ClusterControl:
             ) from None
 
     def _cost_in_regions(self, node_id: str) -> str:
-        cost = cost_of_stopping(self._lens.cluster_now(), self.steering.look_again(), node_id)
+        cost = cost_of_stopping(self._observer.cluster_now(), self.membership.observe_now(), node_id)
         return f"; {cost}" if cost else ""
 
     def _refuse_unsafe_removal(self, node_id: str) -> None:
-        now, memory = self._lens.cluster_now(), self.steering.look_again()
+        now, memory = self._observer.cluster_now(), self.membership.observe_now()
         rest = [seat for seat in now.seats if seat.vote == "voter" and seat.id != node_id]
-        working = [seat for seat in rest if memory.standings[seat.id].working]
+        working = [seat for seat in rest if memory.health[seat.id].working]
         if working and all(seat.is_witness for seat in working):
             raise Conflict(
                 f"without {node_id} only witnesses would vote, and a witness does not lead: the cluster would stop. "
@@ -693,16 +709,16 @@ class ClusterControl:
     async def _wait_out_of_log(self, node_id: str) -> None:
         """The autopilot takes a voter that is no member out of the log. What is not done in time goes on."""
         deadline = self._clock() + self._settings.removal_wait_s
-        while self.steering.leads() and self._clock() < deadline:
+        while self.membership.leads() and self._clock() < deadline:
             assert self._log is not None
             status = self._log.status()
             if node_id not in status.voters and node_id not in status.learners:
                 return
-            self.steering.poke()
+            self.membership.poke()
             await asyncio.sleep(0.02)
 
 
-def resolve(members: list[Member], node: str) -> Member:
+def resolve_member(members: list[ClusterMember], node: str) -> ClusterMember:
     """The member that `node` names: its id, its address, or a prefix that only its id has.
 
     Raises NotFound; RequestInvalid when several fit.
@@ -724,7 +740,7 @@ def resolve(members: list[Member], node: str) -> Member:
     return found[0]
 
 
-def _token_view(token: Token, text: str | None) -> TokenView:
+def _token_view(token: StoredJoinToken, text: str | None) -> TokenView:
     return TokenView(
         id=token.id,
         role=token.role,
@@ -736,7 +752,7 @@ def _token_view(token: Token, text: str | None) -> TokenView:
     )
 
 
-def _translated(error: log_errors.RaftError) -> Exception:
+def _translate_raft_error(error: log_errors.RaftError) -> Exception:
     if isinstance(error, log_errors.NotLeader):
         return NotLeader(str(error), leader_id=error.leader_id)
     if isinstance(error, log_errors.OutcomeUnknown):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from node.cluster import facts
-from node.cluster.autopilot import AutopilotSettings
+from node.cluster.membership import facts
+from node.cluster.membership.autopilot import AutopilotSettings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from node.errors import Unavailable
 
 if TYPE_CHECKING:
-    from node.cluster.near.vicinity import Vicinity
+    from node.cluster.local_reads.topology import RegionTopology
 
 OnChange = Callable[[str | None, int], None]
 
@@ -20,7 +20,7 @@ class LeaderWatch:
     def __init__(self) -> None:
         self.leader_id: str | None = None
         self.term = 0
-        self.vicinity: Vicinity | None = None
+        self.vicinity: RegionTopology | None = None
         """While this node knows of another region: what answers in the leader's place, and whether it is reached."""
         self.is_standby: Callable[[], bool] = lambda: False
         """Has this node a replica that no leader keeps up (standby.py)? Then it asks as one without any does."""

@@ -7,16 +7,16 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from node.cluster.vault_keeper import KeyMissing, VaultKeeper
-from node.values.signal_links import SignalLinks, links_of
+from node.cluster.vault_manager import KeyMissing, VaultManager
+from node.values.signed_links import LinkSigner, link_signer_for
 
 _MENTIONED: Final = re.compile(rb"\blink\b")
 
 
-class LinkSource:
+class SignalLinkSource:
     """Of one node."""
 
-    def __init__(self, vault: VaultKeeper, base: Callable[[], str]) -> None:
+    def __init__(self, vault: VaultManager, base: Callable[[], str]) -> None:
         """`base`: how the API of this node is called from outside."""
         self._vault = vault
         self._base = base
@@ -28,9 +28,9 @@ class LinkSource:
             with contextlib.suppress(KeyMissing):
                 await self._vault.ready_link_key()
 
-    def of(self, execution_id: str) -> SignalLinks:
+    def convert(self, execution_id: str) -> LinkSigner:
         """Raises KeyMissing."""
         key = self._vault.link_key()
         if key is None:
             raise KeyMissing("the cluster has no key for such addresses yet; try again in a moment")
-        return links_of(key, self._base(), execution_id)
+        return link_signer_for(key, self._base(), execution_id)

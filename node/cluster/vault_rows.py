@@ -14,16 +14,11 @@ from typing import Final, Protocol
 import msgspec
 from msgspec import Struct
 
-from node.cluster.asking import Asker
+from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.vault import RowKind, VaultRow, links_in
-from node.errors import (
-    Conflict,
-    NotLeader,
-    OutcomeUnknown,
-    Unavailable,
-)
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.resources.vault import RowKind, VaultRow, links_in
+from node.errors import Conflict, NotLeader, OutcomeUnknown, Unavailable
 
 ROWS: Final = "vault.rows"  # of a node with a replica, in practice the leader; the payload is a tenant
 TENANTS: Final = "vault.tenants"  # of the leader
@@ -35,7 +30,7 @@ _PATIENCE_S: Final = 10.0
 Rows = Mapping[tuple[str, str], VaultRow]
 
 
-class RowsAnswer(Struct, frozen=True, array_like=True):
+class VaultRowsResponse(Struct, frozen=True, array_like=True):
     """What is kept for a tenant. `index`: of the log's entry up to which that is so."""
 
     index: int
@@ -43,7 +38,7 @@ class RowsAnswer(Struct, frozen=True, array_like=True):
     rules: tuple[str, ...] = ()  # of all tenants, then its own
 
 
-class PutCall(Struct, frozen=True, array_like=True):
+class VaultPutRequest(Struct, frozen=True, array_like=True):
     """See `commands.PutSealed`."""
 
     tenant: str
@@ -53,31 +48,33 @@ class PutCall(Struct, frozen=True, array_like=True):
     instead_of: bytes | None
 
 
-class DeleteCall(Struct, frozen=True, array_like=True):
+class VaultDeleteRequest(Struct, frozen=True, array_like=True):
     """See `commands.DeleteSecret`."""
 
     tenant: str
     name: str
 
 
-class Calls(Protocol):
+class RpcRegistrar(Protocol):
     """What is needed of node.links.Calls."""
 
     def serve(self, method: str, handler: Callable[[str, bytes], Awaitable[bytes]]) -> None: ...
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_rows: Final = msgspec.msgpack.Decoder(RowsAnswer).decode
-_decode_put: Final = msgspec.msgpack.Decoder(PutCall).decode
-_decode_delete: Final = msgspec.msgpack.Decoder(DeleteCall).decode
+_decode_rows: Final = msgspec.msgpack.Decoder(VaultRowsResponse).decode
+_decode_put: Final = msgspec.msgpack.Decoder(VaultPutRequest).decode
+_decode_delete: Final = msgspec.msgpack.Decoder(VaultDeleteRequest).decode
 _decode_tenants: Final = msgspec.msgpack.Decoder(list[str]).decode
 
 
 class VaultRows:
     """Methods that are no coroutines are quick: they ask nobody. vault_keeper.py opens what is sealed."""
 
-    def __init__(self, calls: Calls, asker: Asker, coordinator: Coordinator | None) -> None:
-        self._asker = asker
+    def __init__(
+        self, calls: RpcRegistrar, leader_client: LeaderClient, coordinator: Coordinator | None
+    ) -> None:
+        self._leader_client = leader_client
         self._coordinator = coordinator
         self._changed_at = 0
         self._fetched: dict[str, tuple[int, Rows]] = {}
@@ -109,11 +106,13 @@ class VaultRows:
         """There was a change up to this entry of the log. 0: a new leader knows of none. It may have begun with a
         snapshot from after the last rule was taken away: what is kept here is fetched once more."""
         if not index:
-            kept = [at for tenant, (at, rows) in self._fetched.items() if rows or self._fetched_rules[tenant]]
+            indexes = [
+                at for tenant, (at, rows) in self._fetched.items() if rows or self._fetched_rules[tenant]
+            ]
             replica = self._coordinator.replica if self._coordinator is not None else None
             if replica is not None and replica.state.rights.texts:
-                kept.append(replica.applied_index)
-            index = max(kept, default=-1) + 1
+                indexes.append(replica.applied_index)
+            index = max(indexes, default=-1) + 1
         self._changed_at = max(self._changed_at, index)
 
     def is_behind(self, tenant: str) -> bool:
@@ -128,11 +127,15 @@ class VaultRows:
 
     async def _fetch(self, tenant: str) -> None:
         self._fetched_at[tenant] = asyncio.get_running_loop().time()
-        near = await self._asker.ask_near(ROWS, tenant.encode()) if self._asker.is_cut_off() else None
-        answer = _decode_rows(near or await self._ask(ROWS, tenant.encode()))
-        if answer.index >= self._fetched.get(tenant, _NOTHING)[0]:
-            self._fetched[tenant] = answer.index, {(kind, name): row for kind, name, row in answer.rows}
-            self._fetched_rules[tenant] = answer.rules
+        near = (
+            await self._leader_client.call_local_replica(ROWS, tenant.encode())
+            if self._leader_client.is_cut_off()
+            else None
+        )
+        response = _decode_rows(near or await self._call_leader(ROWS, tenant.encode()))
+        if response.index >= self._fetched.get(tenant, _NOTHING)[0]:
+            self._fetched[tenant] = response.index, {(kind, name): row for kind, name, row in response.rows}
+            self._fetched_rules[tenant] = response.rules
 
     def holds_nothing(self) -> bool:
         """Is it certain at a glance that no tenant has rules or links? Asked for each task of a Python step."""
@@ -169,24 +172,24 @@ class VaultRows:
 
     # ---- the leader -------------------------------------------------------------------------------------------
 
-    async def _ask(self, method: str, payload: bytes) -> bytes:
+    async def _call_leader(self, method: str, payload: bytes) -> bytes:
         """Whoever leads, until one answers. Raises what it raises, Unavailable."""
         try:
-            return await self._asker.ask(method, payload, patience_s=_PATIENCE_S, repeatable=True)
+            return await self._leader_client.call(method, payload, patience_s=_PATIENCE_S, repeatable=True)
         except (NotLeader, OutcomeUnknown) as error:
             raise Unavailable(error.message) from None
 
     async def _tenants(self) -> list[str]:
         """Those that have rows."""
-        return _decode_tenants(await self._ask(TENANTS, b""))
+        return _decode_tenants(await self._call_leader(TENANTS, b""))
 
     async def _delete(self, tenant: str, name: str) -> None:
-        await self._ask(DELETE, _encode(DeleteCall(tenant, name)))
+        await self._call_leader(DELETE, _encode(VaultDeleteRequest(tenant, name)))
 
-    async def _put(self, call: PutCall) -> None:
+    async def _put(self, call: VaultPutRequest) -> None:
         payload = _encode(call)
         try:
-            await self._ask(PUT, payload)
+            await self._call_leader(PUT, payload)
         except Conflict:
             await self.catch_up(call.tenant)
             row = self._known(call.tenant)[1].get((call.kind, call.name))
@@ -205,7 +208,7 @@ class VaultRows:
         replica = self._coordinator.replica
         tenant = payload.decode()
         rows = [(kind, name, row) for (kind, name), row in replica.state.vault.of_tenant(tenant).items()]
-        return _encode(RowsAnswer(replica.applied_index, rows, replica.state.rights.texts_for(tenant)))
+        return _encode(VaultRowsResponse(replica.applied_index, rows, replica.state.rights.texts_for(tenant)))
 
     async def _on_tenants(self, caller: str, payload: bytes) -> bytes:
         coordinator = self._leading()
@@ -214,7 +217,7 @@ class VaultRows:
 
     async def _on_put(self, caller: str, payload: bytes) -> bytes:
         call = _decode_put(payload)
-        await self._leading().put_sealed(
+        await self._leading().put_encrypted(
             call.tenant, call.kind, call.name, call.value, instead_of=call.instead_of
         )
         return b""

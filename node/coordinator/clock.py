@@ -17,7 +17,7 @@ from node import clocks
 
 log = logging.getLogger(__name__)
 
-_FOLLOWED_S: Final = 60.0
+_SAMPLE_WINDOW_S: Final = 60.0
 """A word counts for as long at least, and for twice as long at most: clocks drift by some milliseconds meanwhile."""
 _DRIFT_S: Final = 0.05
 """More than they do."""
@@ -49,15 +49,15 @@ class ClusterClock:
         self._clock = clock
         self._monotonic = clock.monotonic  # asked for several times for each execution
         self.is_known = False  # a leader has told it, or this replica has led
-        self._ahead = clock.wall() - clock.monotonic()  # of the monotonic clock
-        self._heard = -math.inf  # the most that a leader was ahead of it, since `_lately`
-        self._heard_before = -math.inf
-        self._lately = -math.inf
+        self._offset = clock.wall() - clock.monotonic()  # of the monotonic clock
+        self._best_offset = -math.inf  # the most that a leader was ahead of it, since `_lately`
+        self._previous_best_offset = -math.inf
+        self._window_started_at = -math.inf
         self._jump_report_s = jump_report_s
 
     def now(self) -> float:
         """Cluster time."""
-        return self._ahead + self._monotonic()
+        return self._offset + self._monotonic()
 
     def start(self, last_applied: float) -> None:
         """After a restart: nobody measured the time it took, so wall time decides, but never backwards."""
@@ -72,10 +72,10 @@ class ClusterClock:
                 "cluster time moves on to wall time",
                 extra={"event": "coordinator.time_moved", "ahead_s": wall - last_applied},
             )
-        self._ahead = max(wall, last_applied) - self._monotonic()
+        self._offset = max(wall, last_applied) - self._monotonic()
         self.is_known = True
 
-    def observe(self, told: float, late_s_max: float = math.inf) -> None:
+    def observe(self, leader_time: float, late_s_max: float = math.inf) -> None:
         """Follow the leader's time, as a message tells it. An entry of the log may be of any age: `not_before`.
 
         `late_s_max`: of an answer, the time since the question. Words that were further ahead are of a leader whose
@@ -83,18 +83,18 @@ class ClusterClock:
         """
         self.is_known = True
         now = self._monotonic()
-        ahead, age = told - now, now - self._lately
-        if self._ahead > ahead + late_s_max + _DRIFT_S:
-            self._heard, self._heard_before, self._lately = ahead, -math.inf, now
-        elif age > _FOLLOWED_S:
-            self._heard_before = self._heard if age < 2 * _FOLLOWED_S else -math.inf
-            self._heard, self._lately = ahead, now
-        elif ahead > self._heard:
-            self._heard = ahead
-        self._ahead = max(self._heard, self._heard_before)
+        offset, age = leader_time - now, now - self._window_started_at
+        if self._offset > offset + late_s_max + _DRIFT_S:
+            self._best_offset, self._previous_best_offset, self._window_started_at = offset, -math.inf, now
+        elif age > _SAMPLE_WINDOW_S:
+            self._previous_best_offset = self._best_offset if age < 2 * _SAMPLE_WINDOW_S else -math.inf
+            self._best_offset, self._window_started_at = offset, now
+        elif offset > self._best_offset:
+            self._best_offset = offset
+        self._offset = max(self._best_offset, self._previous_best_offset)
 
     def not_before(self, applied: float) -> None:
         """Move on if this replica lags behind what has been applied."""
-        ahead = applied - self._monotonic()
-        if ahead > self._ahead:
-            self._ahead = self._heard = ahead
+        offset = applied - self._monotonic()
+        if offset > self._offset:
+            self._offset = self._best_offset = offset

@@ -8,172 +8,177 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.definitions import Compile, Compiled, Need
-from node.coordinator.other_code import python_steps
-from node.coordinator.state.levels import (
+from node.coordinator.definition_cache import CompiledDefinition, CompileFunction, FeatureRequirement
+from node.coordinator.remote_step_types import python_steps
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import (
     ANALYTICS_LEVEL,
     COST_LEVEL,
     LEVEL_0_23,
     REGIONS_LEVEL,
     TEMPLATES_LEVEL,
 )
-from node.coordinator.state.program import Program
 from node.errors import Problem, RequestInvalid, TooLarge
-from node.values.binding import Bind
-from workflow import codec, payload
-from workflow.asked import takes_of
-from workflow.definition import Definition, LoadError
-from workflow.inputs import bind_inputs
-from workflow.level2 import questions
-from workflow.level2.analytics import asks_tables
-from workflow.level2.children import places_of_labels
-from workflow.messages import ControlPlan, StepPolicy
-from workflow.packages.pins import NO_PACKAGES, Packages
-from workflow.placing import PREFERRED, without_place
-from workflow.plan import Plan, compile_plan
-from workflow.policy import WorkflowPolicy, item_keys_in
-from workflow.regions import REGION
-from workflow.steps.base import Settings, StepType
-from workflow.trials.given import GIVEN, TRIAL
-from workflow.trials.sampled import SAMPLED_TYPES
-from workflow.values import Value
+from node.language import codec
+from node.language.definition import Definition, LoadError
+from node.language.inputs import bind_inputs
+from node.language.loading import loader
+from node.language.messages import ControlPlan, StepPolicy
+from node.language.mocks.provided_results import GIVEN, TEST_RUN_KEY
+from node.language.mocks.sample_steps import SAMPLED_TYPES
+from node.language.packages.pins import NO_PACKAGES, Packages
+from node.language.plan import Plan, compile_plan
+from node.language.policies.placement import PREFERRED, without_region_labels
+from node.language.policies.policy import WorkflowPolicy, item_keys_in
+from node.language.policies.regions import REGION
+from node.language.runtime.input_digest import edge_input_usage_by_step
+from node.language.steps.base import Settings, StepType
+from node.language.v2.child_workflows import version_label_paths
+from node.language.v2.steps import approval_forms
+from node.language.v2.steps.analytics import is_analytics_step
+from node.language.values import Value
+from node.values.input_binding import InputBinder
 
-ASKS_TABLES: Final = "it has a step of the type `analytics`"
+HAS_ANALYTICS_STEP: Final = "it has a step of the type `analytics`"
 
 
 def language_compiler(
     registry: Mapping[str, StepType] | None = None, settings: Settings | None = None
-) -> Compile:
+) -> CompileFunction:
     """The compiler of the language with these step types (None: the built-in ones) and settings."""
 
     def whole(raw: bytes, packages: Packages) -> Plan:
-        return compile_plan(
-            payload.load(raw, registry=registry, for_others=True, packages=packages), settings
-        )
+        return compile_plan(loader.load(raw, registry=registry, for_others=True, packages=packages), settings)
 
-    def compile_payload(raw: bytes, packages: Packages = NO_PACKAGES) -> Compiled:
+    def compile_payload(raw: bytes, packages: Packages = NO_PACKAGES) -> CompiledDefinition:
         try:
-            definition = payload.load(raw, registry=registry, for_others=True, packages=packages)
+            definition = loader.load(raw, registry=registry, for_others=True, packages=packages)
             plan = compile_plan(definition, settings)
         except LoadError as error:
-            raise _refusal(error) from error
+            raise _to_client_error(error) from error
         control = plan.control()
         Program(control)  # a plan that contradicts itself must not get into the log
         bind = _binder(definition) if definition.inputs else None
-        return Compiled(
+        return CompiledDefinition(
             plan.hash,
             definition.canonical,
             control,
             msgspec.msgpack.encode(control),
             definition.workflow_id,
             bind,
-            needs_of(definition, control),
+            feature_requirements_of(definition, control),
             plan.state_uses,
             partial(
                 whole,
                 definition.canonical,
                 {pin: packages[pin] for pin in control.packages if pin in packages},
             ),
-            definition.written,
+            definition.classification,
             definition.required_labels,
             python_steps(plan),
-            takes_of(plan),
+            edge_input_usage_by_step(plan),
         )
 
     return compile_payload
 
 
-def needs_of(definition: Definition, control: ControlPlan) -> tuple[Need, ...]:
+def feature_requirements_of(definition: Definition, control: ControlPlan) -> tuple[FeatureRequirement, ...]:
     """What keeps a cluster with members of earlier releases from taking it."""
     places = {step.id: f"nodes[{step.index}]" for step in definition.steps}
     needs = [
-        Need(5, f"{places[control.step_ids[step]]}.data", "an approval has `needed` or `not_starter`")
+        FeatureRequirement(
+            5, f"{places[control.step_ids[step]]}.data", "an approval has `needed` or `not_starter`"
+        )
         for step in control.deciders
     ]
     needs += [
-        Need(6, f"inputs.{spec.name}.{key}", f"an input has `{key}`")
+        FeatureRequirement(6, f"inputs.{spec.name}.{key}", f"an input has `{key}`")
         for spec in definition.inputs.values()
         for key in spec.new_keys
     ]
     needs += [
-        Need(6, f"nodes[{step.index}].data", "`link` is told whom it is sent to")
+        FeatureRequirement(6, f"nodes[{step.index}].data", "`link` is told whom it is sent to")
         for step in definition.steps
         for expression in getattr(step.data, "expressions", ())
         if any(call.name == "link" and len(call.texts) > 1 for call in expression.calls)
     ]
     approvals = [step for step in definition.steps if step.type == "approval" and definition.level > 1]
     needs += [
-        Need(6, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
+        FeatureRequirement(6, f"{places[step.id]}.data.{key}", f"an approval has `{key}`")
         for step in approvals
-        for key in questions.KEYS
+        for key in approval_forms.KEYS
         if key in (step.raw or {})
     ]
-    reminded = {edge.source for edge in definition.edges if edge.handle == questions.REMIND}
+    reminded = {edge.source for edge in definition.edges if edge.handle == approval_forms.REMIND}
     needs += [
-        Need(6, places[step.id], "steps stand behind the `remind` port of an approval")
+        FeatureRequirement(6, places[step.id], "steps stand behind the `remind` port of an approval")
         for step in approvals
         if step.id in reminded
     ]
-    if definition.written.new_place:
-        needs.append(Need(8, definition.written.new_place, "it has `class` or `subject`"))
+    if definition.classification.new_syntax_path:
+        needs.append(
+            FeatureRequirement(8, definition.classification.new_syntax_path, "it has `class` or `subject`")
+        )
     if GIVEN in definition.step_types:
-        needs.append(Need(6, TRIAL, "it is a trial"))
+        needs.append(FeatureRequirement(6, TEST_RUN_KEY, "it is a trial"))
         if not SAMPLED_TYPES.keys().isdisjoint(control.step_types):
-            needs.append(Need(TEMPLATES_LEVEL, TRIAL, "it is a trial on a sample"))
-    if without_place(definition.limits.labels):
-        needs.append(Need(10, "policy.labels", "it has `labels` for all its steps"))
+            needs.append(FeatureRequirement(TEMPLATES_LEVEL, TEST_RUN_KEY, "it is a trial on a sample"))
+    if without_region_labels(definition.limits.labels):
+        needs.append(FeatureRequirement(10, "policy.labels", "it has `labels` for all its steps"))
     needs += [
-        Need(10, place, "a sub-workflow is named with `@` or by a label")
-        for place in places_of_labels(definition)
+        FeatureRequirement(10, place, "a sub-workflow is named with `@` or by a label")
+        for place in version_label_paths(definition)
     ]
     if control.packages:
-        needs.append(Need(11, "packages", "it has steps of a package"))
+        needs.append(FeatureRequirement(11, "packages", "it has steps of a package"))
     needs += [
-        Need(ANALYTICS_LEVEL, places[step.id], ASKS_TABLES)
+        FeatureRequirement(ANALYTICS_LEVEL, places[step.id], HAS_ANALYTICS_STEP)
         for step in definition.steps
-        if asks_tables(step, definition.level)
+        if is_analytics_step(step, definition.level)
     ]
     needs += [
-        Need(COST_LEVEL, f"{places[step.id]}.policy.resources", "a step has `resources`")
+        FeatureRequirement(COST_LEVEL, f"{places[step.id]}.policy.resources", "a step has `resources`")
         for step in definition.steps
         if step.policy is not None and step.policy.resources is not None
     ]
-    asked = {"policy": definition.limits.labels}
-    asked |= {f"{places[step.id]}.policy": step.policy.labels for step in definition.steps if step.policy}
+    labels_by_place = {"policy": definition.limits.labels}
+    labels_by_place |= {
+        f"{places[step.id]}.policy": step.policy.labels for step in definition.steps if step.policy
+    }
     needs += [
-        Need(REGIONS_LEVEL, f"{place}.{field}", f"a policy has `{field}`")
-        for place, labels in asked.items()
+        FeatureRequirement(REGIONS_LEVEL, f"{place}.{field}", f"a policy has `{field}`")
+        for place, labels in labels_by_place.items()
         for field, label in (("region", REGION), ("prefer", PREFERRED))
         if label in labels
     ]
     policies: dict[str, StepPolicy | WorkflowPolicy] = {"policy": definition.limits}
     policies |= {f"{places[step.id]}.policy": step.policy for step in definition.steps if step.policy}
     needs += [
-        Need(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
+        FeatureRequirement(LEVEL_0_23, f"{place}.concurrency.scope", "a concurrency limit has `scope`")
         for place, policy in policies.items()
         if policy.concurrency is not None and policy.concurrency.scope is not None
     ]
     needs += [
-        Need(LEVEL_0_23, f"{place}.{field}", "a policy key reads `item`")
+        FeatureRequirement(LEVEL_0_23, f"{place}.{field}", "a policy key reads `item`")
         for place, policy in policies.items()
         for field in item_keys_in(policy)
     ]
     return tuple(needs)
 
 
-def _binder(definition: Definition) -> Bind:
+def _binder(definition: Definition) -> InputBinder:
     def bind(given: bytes | None, unread: Collection[bytes] = ()) -> bytes | None:
         values: dict[str, Value] | None = codec.decode(given) if given is not None else None
         try:
             bound = bind_inputs(definition, values, [codec.decode(name) for name in unread] if unread else ())
         except LoadError as error:
-            raise _refusal(error) from error
+            raise _to_client_error(error) from error
         return codec.encode(bound) if bound else None
 
     return bind
 
 
-def _refusal(error: LoadError) -> RequestInvalid | TooLarge:
+def _to_client_error(error: LoadError) -> RequestInvalid | TooLarge:
     if error.code == "workflow_too_large":
         return TooLarge(error.text)
     problems = [Problem(problem.path, problem.message) for problem in error.problems]

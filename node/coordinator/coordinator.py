@@ -20,39 +20,41 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from node.beat import until_beat
-from node.caller import Caller, current_caller, who_asks
-from node.clocks import LOOK_S
-from node.coordinator.audit_log.reading import AuditLog
+from node.caller import Caller, current_caller, resolve_actor
+from node.clocks import RECHECK_S
+from node.coordinator.audit_log.reader import AuditLog
+from node.coordinator.change_feed import FeedPiece
 from node.coordinator.clock import Clock, ClusterClock, SystemClock
-from node.coordinator.definitions import Compile, Definitions
+from node.coordinator.definition_cache import CompileFunction, DefinitionCache
 from node.coordinator.engine import ExecutionView
-from node.coordinator.feed import Piece
-from node.coordinator.leader import history as history_serving
-from node.coordinator.leader import reads as reading
-from node.coordinator.leader import registry, roster, scrubbing, sparing
-from node.coordinator.leader import starts as starting
-from node.coordinator.leader.calls import Call, refusal_error
-from node.coordinator.leader.child_continuation import ChildContinuation
-from node.coordinator.leader.deferred_starts import DeferredStarts
+from node.coordinator.leader import cluster_admin
+from node.coordinator.leader.admission import starts as starting
+from node.coordinator.leader.admission.deferred_starts import DeferredStarts
 from node.coordinator.leader.leader import Leader
-from node.coordinator.leader.operations import Operating
-from node.coordinator.leader.proposals import Log, node_error
-from node.coordinator.leader.rights import Rights
-from node.coordinator.leader.scheduler import key_of
-from node.coordinator.leader.signals import At, Signalling
-from node.coordinator.leader.views import status_of
-from node.coordinator.leader.why import explain, explain_ended
-from node.coordinator.leader.write_report import report_writes, with_writes
-from node.coordinator.operations import Operation, Why
-from node.coordinator.replay.process.host import Replays
+from node.coordinator.leader.operations.child_continuation import ChildContinuation
+from node.coordinator.leader.operations.handler import OperationHandler
+from node.coordinator.leader.operations.signals import SignalHandler, StepLocation
+from node.coordinator.leader.pending_call import PendingCall, refusal_error
+from node.coordinator.leader.proposer import ProposalLog, to_client_error
+from node.coordinator.leader.reads import execution_reads as reading
+from node.coordinator.leader.reads import history_transfer as history_serving
+from node.coordinator.leader.reads.views import status_of
+from node.coordinator.leader.reads.why import explain, explain_ended
+from node.coordinator.leader.reads.write_report import report_writes, with_writes
+from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.leader.security import disk_scrub, retention_exemptions
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.leader.versions import registry
+from node.coordinator.operations import ExecutionExplanation, Operation
+from node.coordinator.replay.process.pool import RecordingJobPool
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
-from node.coordinator.run.revival import why_writes_would_repeat
+from node.coordinator.run.retries.revival import why_writes_would_repeat
 from node.coordinator.settings import Settings
-from node.coordinator.state.effects import Effects, Refused
-from node.coordinator.state.levels import too_early
-from node.coordinator.state.payloads import DROPPED_PER_COMMAND_MAX, Payloads, PayloadView
-from node.coordinator.state.program import Program
+from node.coordinator.state.effects import CommandRefused, Effects
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import level_not_reached_error
+from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX, PayloadTable, PayloadView
 from node.coordinator.state.schema import Schema
 from node.coordinator.state.state import (
     AttemptKey,
@@ -65,18 +67,18 @@ from node.coordinator.state.store.history_copy import FetchRecord, HistoryCopier
 from node.coordinator.state.store.stores import RunBlocking, Stores
 from node.errors import Conflict, NotFound, NotLeader, Overloaded, ThaiyyalError, Unavailable
 from node.execution_duration import duration_s
-from node.identity.seals import Signer
-from node.values.references import HASH_BYTES, Manifest
+from node.identity.chain_signatures import ChainSigner
+from node.values.references import HASH_BYTES, PayloadManifest
 from raft.driver import LeaderReady
 from raft.errors import RaftError
 
 log = logging.getLogger(__name__)
 
 _SWEEP_SLICE: Final = 2000  # executions checked in one turn of the loop: about 3 ms
-_PAYLOADS_LOOKED_AT: Final = 20_000  # of those that nothing refers to, at once: about 3 ms
+_PAYLOAD_SCAN_SLICE: Final = 20_000  # of those that nothing refers to, at once: about 3 ms
 
 
-class RaftLog(Log, Protocol):
+class RaftLog(ProposalLog, Protocol):
     """What the coordinator needs of raft.Raft."""
 
     async def read_barrier(self) -> int:
@@ -99,7 +101,7 @@ class Coordinator:
         self,
         directory: Path,
         *,
-        compile_payload: Compile,
+        compile_payload: CompileFunction,
         schema: Schema,
         settings: Settings | None = None,
         clock: Clock | None = None,
@@ -113,22 +115,22 @@ class Coordinator:
         self._loop = asyncio.get_running_loop()
         self.stores = Stores(directory, self.settings, run_blocking=run_blocking, tables=schema.tables)
         self.replica = Replica(self.stores, self.cluster_clock, self.settings, schema)
-        self.replica.on_applied = self._applied
+        self.replica.on_applied = self._on_applied
         self.replica.on_restored = self._on_restored
         self._restores = 0
         self._copier: HistoryCopier | None = None
         self.fetch_record: FetchRecord | None = None
-        self.fetch_changes: Callable[[int, int], Awaitable[Piece | None]] | None = None
+        self.fetch_changes: Callable[[int, int], Awaitable[FeedPiece | None]] | None = None
         """As `Feed.piece`, of another voter whose feed reaches back further."""
         self._membership_seen = self.replica.state.membership.revision
-        self.on_members: Callable[[], None] = _nobody_asks
+        self.on_members: Callable[[], None] = _ignore_change
         """`members()` or `removed_members()` have changed here; called on the loop, soon after."""
         self._payloads_seen = self.replica.state.payloads.revision
         self._payload_cursor = 0
         self._packages_seen = 0
-        self.on_packages: Callable[[], None] = _nobody_asks
+        self.on_packages: Callable[[], None] = _ignore_change
         """A command has changed their table; called at once."""
-        self.on_payloads: Callable[[bool], None] = _nobody_asks_for_payloads
+        self.on_payloads: Callable[[bool], None] = _ignore_payload_change
         """The table of payloads has changed, with True: is another one; called on the loop, soon after."""
         self.payloads_complete: Callable[[], bool] = _nothing_missing
         """Has this node the chunks of every payload that is stored?"""
@@ -138,47 +140,47 @@ class Coordinator:
         """And the segments of the audit log that no archive has, as far as it keeps them?"""
         self.on_traced_end: Callable[[Execution], None] | None = None
         """An execution that is traced has ended, and this node leads."""
-        self.signer: Callable[[], Signer] | None = None
+        self.signer: Callable[[], ChainSigner] | None = None
         """With whose key exports of the audit log and of histories are signed."""
         self.audit_log = AuditLog(self, directory)
         self._rng = rng or random.SystemRandom()
         self._leader = Leader(self.replica, self.clock, self.cluster_clock, self.settings, self._rng)
-        self._definitions = Definitions(
+        self._definitions = DefinitionCache(
             compile_payload,
             count_max=self.settings.compiled_max,
             bytes_max=self.settings.compiled_bytes_max,
             inline_bytes_max=self.settings.compile_inline_bytes_max,
             thread=run_blocking is None,
-            packages=lambda: self.replica.state.packages.shelf,
+            packages=lambda: self.replica.state.packages.catalog,
         )
-        self._operating = Operating(self)
+        self._operations = OperationHandler(self)
         self._child_continuation = ChildContinuation(self)
-        self._leader.on_office.append(self._child_continuation.on_office)
-        self.replays = Replays(self)
+        self._leader.on_leadership_change.append(self._child_continuation.on_leadership_change)
+        self.replays = RecordingJobPool(self)
         """What is computed from recordings."""
-        self.rights = Rights(lambda: self.replica.state, self.clock, self.cluster_clock)
-        self._leader.expectations.has_rules = self.rights.are_given
+        self.authorizer = Authorizer(lambda: self.replica.state, self.clock, self.cluster_clock)
+        self._leader.eta.has_rules = self.authorizer.has_rules_or_grants
         self.deferred_starts = DeferredStarts(
             lambda: self.replica.state,
-            self.rights,
-            self._leader.proposing.submit,
+            self.authorizer,
+            self._leader.proposer.submit,
             self.clock,
             self.cluster_clock,
         )
-        self._leader.proposing.on_caller = self.deferred_starts.remember
-        self._leader.reporting.child_error = self.deferred_starts.step_error
-        self.signalling = Signalling(self)
+        self._leader.proposer.on_caller = self.deferred_starts.remember
+        self._leader.reports.child_error = self.deferred_starts.step_error
+        self.signals = SignalHandler(self)
         """Signals and decisions."""
         self._log: RaftLog | None = None
         self.may_lead = True
         """False on a witness: elected, it proposes, hands out and decides nothing."""
         self._leader_ready = False
-        self._in_office = asyncio.Event()
+        self._leading = asyncio.Event()
         self._closing = False
         self._scrubbing = asyncio.Lock()
-        self.scrub_beside: builtins.list[Callable[[], Awaitable[None]]] = []
+        self.scrub_callbacks: builtins.list[Callable[[], Awaitable[None]]] = []
         """What `scrub` calls for files of features, once the stores are up to date."""
-        self._watchers: dict[str, list[tuple[Call, int]]] = {}
+        self._watchers: dict[str, list[tuple[PendingCall, int]]] = {}
         self._followers: dict[str, list[asyncio.Event]] = {}
         self._waiting_clients = 0
         self._counts: dict[str, int] = {
@@ -201,35 +203,35 @@ class Coordinator:
         """The log that drives the replica."""
         self._log = journal
         if self._leader_ready:
-            self._take_office()
+            self._start_leading()
 
     def on_raft_event(self, event: object) -> None:
         """Listener of raft: leadership comes and goes."""
         if isinstance(event, LeaderReady):
             self._leader_ready = True
             if self._log is not None:
-                self._loop.call_soon(self._take_office)
+                self._loop.call_soon(self._start_leading)
             return
         role = getattr(event, "role", None)
         if role is None:
             return
         if role.value != "leader":
             self._leader_ready = False
-            self._loop.call_soon(self._leave_office)
+            self._loop.call_soon(self._stop_leading)
 
-    def _take_office(self) -> None:
+    def _start_leading(self) -> None:
         if self._leader_ready and self._log is not None and self.may_lead and not self._closing:
             self._leader.lead(self._log)
-            self._in_office.set()
+            self._leading.set()
 
-    def _leave_office(self) -> None:
+    def _stop_leading(self) -> None:
         if self._leader.is_leading and not self._leader_ready:
-            self._in_office.clear()
+            self._leading.clear()
             self._leader.follow()
 
     async def wait_leading(self) -> None:
         """Until this node coordinates."""
-        await self._in_office.wait()
+        await self._leading.wait()
 
     async def serve(self) -> None:
         """Background work: flushing, forgetting, self-checks. Runs until cancelled; an error in it ends the node."""
@@ -244,22 +246,22 @@ class Coordinator:
         go."""
         ids: builtins.list[str] = []
         for second in range(1 << 62):
-            await until_beat(LOOK_S)
-            self._leader.look_for_sleep()
-            if second % 60 == 59 or self._leader.have_many_definitions_come():
+            await until_beat(RECHECK_S)
+            self._leader.detect_suspend()
+            if second % 60 == 59 or self._leader.has_many_new_definitions():
                 self._leader.drop_idle_definitions()
             if not ids:
                 self._without_next_step = self._found_without_next_step
                 self._found_without_next_step = 0
-                self._leader.dispatching.figures.end_round()
+                self._leader.dispatcher.metrics.end_round()
                 self._suspects, self._suspects_before = set(), self._suspects
                 ids = builtins.list(self.replica.state.executions)
-            self._look_at([ids.pop() for _ in range(min(len(ids), _SWEEP_SLICE))])
+            self._check_executions([ids.pop() for _ in range(min(len(ids), _SWEEP_SLICE))])
 
-    def _look_at(self, ids: builtins.list[str]) -> None:
+    def _check_executions(self, ids: builtins.list[str]) -> None:
         """Every execution has a next step, in the state and in what the leader does about it: an attempt
         that nobody has at two looks in a row is taken up again, and counted as the bug that it is."""
-        on_the_way = self._leader.on_the_way()
+        in_transit = self._leader.attempts_in_transit()
         for id in ids:
             x = self.replica.state.executions.get(id)
             if x is None:
@@ -273,8 +275,8 @@ class Coordinator:
                 )
             if not self._leader.is_leading:
                 continue
-            self._leader.dispatching.figures.seen(status_of(x, self._is_running))
-            for ready in self._leader.adrift(x, on_the_way):
+            self._leader.dispatcher.metrics.record_status(status_of(x, self._is_running))
+            for ready in self._leader.orphaned_attempts(x, in_transit):
                 key = key_of(ready)
                 if key not in self._suspects_before:
                     self._suspects.add(key)
@@ -328,7 +330,7 @@ class Coordinator:
 
     # ---- payloads ---------------------------------------------------------------------------------------------
 
-    async def pin_payload(self, manifest: Manifest, keep_s: float) -> PayloadView:
+    async def pin_payload(self, manifest: PayloadManifest, keep_s: float) -> PayloadView:
         """Chunks of it may be stored on voters from here on. Raises TooLarge, StorageFull, NotLeader and others."""
         chunks = b"".join(manifest.chunks)
         pinned: PayloadView = await self.propose(
@@ -347,11 +349,11 @@ class Coordinator:
             return
         table = self.replica.state.payloads
         after = self._payload_cursor if self._payload_cursor < len(table.idle) else 0
-        self._payload_cursor = after + _PAYLOADS_LOOKED_AT
-        expired = table.expired(self.cluster_clock.now(), after=after, count=_PAYLOADS_LOOKED_AT)
+        self._payload_cursor = after + _PAYLOAD_SCAN_SLICE
+        expired = table.expired(self.cluster_clock.now(), after=after, count=_PAYLOAD_SCAN_SLICE)
         names = list(islice(self.state.unheld_payloads(expired), DROPPED_PER_COMMAND_MAX))
         if names:
-            self._leader.proposing.submit(c.DropPayloads(names), size=HASH_BYTES * len(names))
+            self._leader.proposer.submit(c.DropPayloads(names), size=HASH_BYTES * len(names))
 
     @property
     def state(self) -> State:
@@ -359,25 +361,25 @@ class Coordinator:
         return self.replica.state
 
     @property
-    def payloads(self) -> Payloads:
+    def payloads(self) -> PayloadTable:
         """The table of this replica: to be read only, and anew after each wait."""
         return self.replica.state.payloads
 
     # ---- applied ----------------------------------------------------------------------------------------------
 
-    def _applied(self, batch: c.Batch[Any], fx: Effects) -> None:
-        self._leader.applied(batch, fx)
+    def _on_applied(self, batch: c.Batch[Any], fx: Effects) -> None:
+        self._leader.on_applied(batch, fx)
         if fx.ended_children and self._leader.is_leading:
             self._child_continuation.add(fx.ended_children)
         if self.replica.state.payloads.revision != self._payloads_seen:
             self._payloads_seen = self.replica.state.payloads.revision
-            self._loop.call_soon(self._tell_payloads)
+            self._loop.call_soon(self._notify_payloads)
         if self.replica.state.packages.changes != self._packages_seen:
             self._packages_seen = self.replica.state.packages.changes
             self.on_packages()
         if self.replica.state.membership.revision != self._membership_seen:
             self._membership_seen = self.replica.state.membership.revision
-            self._loop.call_soon(self._tell_members)
+            self._loop.call_soon(self._notify_members)
         if self._followers:
             for x in fx.touched:
                 for wake in self._followers.get(x.id, ()):
@@ -389,24 +391,24 @@ class Coordinator:
             x = finished.execution
             if leading:
                 counts[x.status] = counts.get(x.status, 0) + 1
-                self._leader.dispatching.figures.executions.observe(duration_s(x.created_at, x.finished_at))
+                self._leader.dispatcher.metrics.executions.observe(duration_s(x.created_at, x.finished_at))
                 if x.trace and self.on_traced_end is not None:
                     self.on_traced_end(x)
             if x.id in watchers:
                 for call, slot in watchers.pop(x.id):
-                    call.ended(slot)
+                    call.on_execution_ended(slot)
 
-    def _tell_payloads(self) -> None:
+    def _notify_payloads(self) -> None:
         self.on_payloads(False)
 
-    def _tell_members(self) -> None:
+    def _notify_members(self) -> None:
         self.on_members()
 
     def _on_restored(self) -> None:
         """*(thread)* See Replica.on_restored."""
-        self._loop.call_soon_threadsafe(self._restored)
+        self._loop.call_soon_threadsafe(self._after_restore)
 
-    def _restored(self) -> None:
+    def _after_restore(self) -> None:
         """A snapshot has replaced the state: whoever holds a piece of the old one looks again."""
         if self._closing:
             return
@@ -416,19 +418,19 @@ class Coordinator:
             self._copier.wake()
         for watchers in builtins.list(self._watchers.values()):
             for call, slot in watchers:
-                call.ended(slot)  # answered as it was; what came since is not told here
+                call.on_execution_ended(slot)  # answered as it was; what came since is not told here
         self._watchers.clear()
         for followers in self._followers.values():
             for wake in followers:
                 wake.set()
-        self._tell_members()
+        self._notify_members()
         self._payloads_seen = self.replica.state.payloads.revision
         self.on_payloads(True)
 
-    def _watch(self, execution_id: str, call: Call, slot: int) -> None:
+    def _watch(self, execution_id: str, call: PendingCall, slot: int) -> None:
         self._watchers.setdefault(execution_id, []).append((call, slot))
 
-    def _unwatch(self, call: Call) -> None:
+    def _unwatch(self, call: PendingCall) -> None:
         for accepted in call.accepted.values():
             watchers = self._watchers.get(accepted.id)
             if watchers is not None:
@@ -436,9 +438,9 @@ class Coordinator:
                 if not watchers:
                     del self._watchers[accepted.id]
 
-    async def _wait(self, call: Call, wait_s: float) -> None:
+    async def _wait(self, call: PendingCall, wait_s: float) -> None:
         """Until the call is answered; with `wait_s`, until its executions have ended or the time is over."""
-        if call.left == 0:
+        if call.remaining == 0:
             return
         if wait_s <= 0:
             await call.future
@@ -450,23 +452,23 @@ class Coordinator:
             )
         self._waiting_clients += 1
 
-        def patience_over() -> None:
+        def on_timeout() -> None:
             self._unwatch(call)
             call.stop_waiting()
 
-        handle = self._loop.call_later(min(wait_s, self.settings.wait_s_max), patience_over)
+        handle = self._loop.call_later(min(wait_s, self.settings.wait_s_max), on_timeout)
         try:
             await call.future
         finally:
             handle.cancel()
             self._waiting_clients -= 1
-            if call.left:  # the client has gone
+            if call.remaining:  # the client has gone
                 self._unwatch(call)
                 call.stop_waiting()
 
     # ---- starting ---------------------------------------------------------------------------------------------
 
-    def _refusal(self, tenant: str) -> ThaiyyalError | None:
+    def _start_refusal(self, tenant: str) -> ThaiyyalError | None:
         """Why no start can be taken now."""
         leader = self._leader
         if not leader.is_leading:
@@ -474,10 +476,10 @@ class Coordinator:
                 return Unavailable("the node is stopping; nothing was accepted")
             return NotLeader("this node does not lead; nothing was accepted")
         if self.storage_problem is not None:
-            return leader.proposing.no_room(
+            return leader.proposer.disk_full_error(
                 f"the store cannot be written ({self.storage_problem}); free some space"
             )
-        return leader.admission.start(self.replica.state, tenant, self.stores.unwritten)
+        return leader.admission.start_refusal(self.replica.state, tenant, self.stores.unwritten)
 
     # ---- reading ----------------------------------------------------------------------------------------------
 
@@ -490,13 +492,13 @@ class Coordinator:
         try:
             await self._log.read_barrier()
         except RaftError as error:
-            raise node_error(error) from error
+            raise to_client_error(error) from error
 
     def _is_running(self, key: AttemptKey) -> bool:
         if self._leader.is_leading:
             return self._leader.scheduler.is_running(key)
-        said = reading.said_to_run.get()
-        return said is not None and said(key)
+        is_running = reading.running_per_leader.get()
+        return is_running is not None and is_running(key)
 
     @property
     def storage_problem(self) -> str | None:
@@ -510,16 +512,16 @@ class Coordinator:
 
     def set_relief(self, relief_s: Callable[[], float | None]) -> None:
         """Who knows in how many seconds a voter with room leads, should this disk be full; None: not soon."""
-        self._leader.proposing.relief_s = relief_s
+        self._leader.proposer.relief_s = relief_s
 
     def set_wall(self, wall: Callable[[], float]) -> None:
         """Who knows what the voters' clocks show together, in Unix seconds; -inf: not yet. Without: the own clock."""
-        self._leader.alarms.wall = wall
+        self._leader.timers.wall = wall
 
-    def judged_wall(self) -> float:
+    def consensus_wall_time(self) -> float:
         """What dates go by on the leader, in Unix seconds: no single clock, so a wrong one makes nothing early. It may
         jump, also back. For a second or so after a change of leader it is the own clock; no date comes meanwhile."""
-        wall = self._leader.alarms.wall()
+        wall = self._leader.timers.wall()
         return wall if wall > 0.0 else self.clock.wall()
 
     # ---- history of other nodes -------------------------------------------------------------------------------
@@ -528,14 +530,14 @@ class Coordinator:
     def history_complete(self) -> bool:
         """history.db has every execution that ended, and the audit log, as far as retention keeps them. Durable: True
         stays True until a snapshot is installed."""
-        return self.stores.is_whole
+        return self.stores.is_complete
 
     # ---- changing ---------------------------------------------------------------------------------------------
 
-    def check_level(self, wanted: int) -> None:
+    def check_level(self, required: int) -> None:
         """Raises Conflict, Unavailable while the cluster has not this feature level, as far as this node knows."""
-        if wanted > self.cluster_level():
-            raise too_early(wanted, self.replica.state.membership.members.values())
+        if required > self.cluster_level():
+            raise level_not_reached_error(required, self.replica.state.membership.members.values())
 
     async def propose(
         self,
@@ -548,19 +550,19 @@ class Coordinator:
         """Propose one command and return its answer; Refused and errors are raised. `caller`: for whom, if it is
         somebody else than whoever the running task works for."""
         self.check_level(command.feature_level)
-        call = Call(1, self._loop, waits=False, watch=None)
-        self._leader.proposing.submit(
+        call = PendingCall(1, self._loop, waits=False, watch=None)
+        self._leader.proposer.submit(
             command, size=size, first=first, waiter=call, caller=caller or current_caller()
         )
         await call.future
         answer = call.results[0]
-        if isinstance(answer, ThaiyyalError | Refused):
+        if isinstance(answer, ThaiyyalError | CommandRefused):
             raise refusal_error(answer, current_caller())
         return answer
 
-    def asker(self, claimed: str) -> tuple[str, str]:
+    def caller_names(self, claimed: str) -> tuple[str, str]:
         """Who asks, and who else they claim to be, as a command may have it."""
-        by, claimed = who_asks(claimed)
+        by, claimed = resolve_actor(claimed)
         return by, claimed if self.cluster_level() >= 2 else ""
 
     async def cancel(self, execution_id: str, *, reason: str = "") -> ExecutionView:
@@ -573,7 +575,7 @@ class Coordinator:
             raise Conflict(f"execution {execution_id} is {ended.status} already") from None
         return self._view(x)
 
-    async def why(self, execution_id: str) -> Why:
+    async def why(self, execution_id: str) -> ExecutionExplanation:
         """As it is now. Raises NotFound."""
         x = self._live(execution_id)
         if x is None:
@@ -583,7 +585,7 @@ class Coordinator:
                 why = msgspec.structs.replace(why, to_change=problem)
             return with_writes(why, await report_writes(self, ended, program))
         view = replace(
-            self._leader.view(), approvers=self.signalling.approvers, awaited_by=self.signalling.awaited_by
+            self._leader.view(), approvers=self.signals.approvers, awaited_by=self.signals.awaited_by
         )
         why = explain(self.replica.state, x, view, status_of(x, self._is_running))
         return with_writes(why, await report_writes(self, x, self.state.definitions[x.plan].program))
@@ -593,7 +595,7 @@ class Coordinator:
         would fit, Overloaded."""
         if self._live(execution_id) is None:
             await self._ended(execution_id)  # NotFound, if it is none of the caller's
-        return await self._operating.carry_out(execution_id, operation, key)
+        return await self._operations.execute(execution_id, operation, key)
 
     async def signal(
         self,
@@ -602,15 +604,15 @@ class Coordinator:
         payload: bytes,
         *,
         key: str | None = None,
-        at: At | None = None,
+        at: StepLocation | None = None,
         require_path: bool = False,
     ) -> ExecutionView:
         """See Signalling.send."""
         self._live(execution_id)
-        refusal = self._leader.admission.signal(self.replica.state)
+        refusal = self._leader.admission.signal_refusal(self.replica.state)
         if refusal is not None and self._leader.is_leading:
             raise refusal
-        return await self.signalling.send(execution_id, name, payload, key, at, require_path=require_path)
+        return await self.signals.send(execution_id, name, payload, key, at, require_path=require_path)
 
     # ---- figures ----------------------------------------------------------------------------------------------
 
@@ -643,7 +645,7 @@ class Coordinator:
             "audit": {"records_total": state.audit.number, "head": state.audit.hash.hex()},
             "tasks_queued": len(scheduler),
             "tasks_queued_by_queue": scheduler.backlog(),
-            "waiting_reasons": [reason.shown() for reason in scheduler.waiting_reasons()],
+            "waiting_reasons": [reason.to_stats() for reason in scheduler.waiting_reasons()],
             "tasks_running": scheduler.running,
             "slots": scheduler.capacity,
             "workers": {
@@ -652,13 +654,13 @@ class Coordinator:
             },
             "dispatched_total": scheduler.dispatched_total,
             "hedges_total": leader.hedging.sent_total,
-            "inbox": leader.proposing.inbox_commands,
-            "proposals_total": leader.proposing.proposals_total,
-            "commands_total": leader.proposing.commands_total,
+            "inbox": leader.proposer.inbox_commands,
+            "proposals_total": leader.proposer.proposals_total,
+            "commands_total": leader.proposer.commands_total,
             "reports_dropped_total": self.replica.dropped_total,
-            "timers": len(leader.alarms),
-            "timers_fired_total": leader.alarms.fired_total,
-            "timer_lag_s": leader.alarms.lag_s,
+            "timers": len(leader.timers),
+            "timers_fired_total": leader.timers.fired_total,
+            "timer_lag_s": leader.timers.lag_s,
             "waiting_clients": self._waiting_clients,
             "store": self.stores.stats(),
             "history_copy": self._copier.stats() if self._copier is not None else None,
@@ -670,7 +672,7 @@ class Coordinator:
 
     # starts.py
     start = starting.start
-    let_in = starting.let_in
+    let_in = starting.admit_waiting_client
 
     # reads.py
     _view = reading.view
@@ -678,7 +680,7 @@ class Coordinator:
     view_of = reading.any_view
     execution = reading.any_execution
     _ended_view = reading.ended_view
-    _ended = reading.ended
+    _ended = reading.read_ended
     get = reading.get
     expected_end = reading.expected_end
     get_many = reading.get_many
@@ -693,37 +695,37 @@ class Coordinator:
     list_workflows = registry.list_workflows
     delete_workflow = registry.delete_workflow
     check_inputs = registry.check_inputs
-    _version = registry.version
+    _version = registry.version_for_start
     _compiled_version = registry.compiled_version
 
     # roster.py
-    create_token = roster.create_token
-    list_tokens = roster.list_tokens
-    revoke_token = roster.revoke_token
-    admit = roster.admit
-    member_up = roster.member_up
-    member_down = roster.member_down
-    drain_member = roster.drain_member
-    pause_member = roster.pause_member
-    remove_member = roster.remove_member
-    members = roster.members
-    removed_members = roster.removed_members
-    removed_since = roster.removed_since
-    trust = roster.trust
-    set_trust = roster.set_trust
-    cluster_level = roster.cluster_level
-    raise_level = roster.raise_level
-    set_named_client = roster.set_named_client
-    delete_named_client = roster.delete_named_client
-    named_clients = roster.named_clients
-    put_sealed = roster.put_sealed
-    delete_secret = roster.delete_secret
+    create_token = cluster_admin.create_token
+    list_tokens = cluster_admin.list_tokens
+    revoke_token = cluster_admin.revoke_token
+    admit = cluster_admin.admit
+    member_up = cluster_admin.member_up
+    member_down = cluster_admin.member_down
+    drain_member = cluster_admin.drain_member
+    pause_member = cluster_admin.pause_member
+    remove_member = cluster_admin.remove_member
+    members = cluster_admin.members
+    removed_members = cluster_admin.removed_members
+    removed_since = cluster_admin.removed_since
+    trust = cluster_admin.trust
+    set_trust = cluster_admin.set_trust
+    cluster_level = cluster_admin.cluster_level
+    raise_level = cluster_admin.raise_level
+    set_named_client = cluster_admin.set_named_client
+    delete_named_client = cluster_admin.delete_named_client
+    named_clients = cluster_admin.named_clients
+    put_encrypted = cluster_admin.put_encrypted
+    delete_secret = cluster_admin.delete_secret
 
     # scrubbing.py
-    scrub = scrubbing.scrub
+    scrub = disk_scrub.scrub
 
     # sparing.py
-    spared_among = sparing.spared_among
+    retention_exempt_among = retention_exemptions.retention_exempt_among
 
     # history.py
     set_history_sources = history_serving.set_history_sources
@@ -734,7 +736,7 @@ class Coordinator:
     give_up_missing_history = history_serving.give_up_missing_history
 
 
-def _nobody_asks_for_payloads(replaced: bool) -> None:
+def _ignore_payload_change(replaced: bool) -> None:
     """Nobody keeps chunks here."""
 
 
@@ -743,5 +745,5 @@ def _nothing_missing() -> bool:
     return True
 
 
-def _nobody_asks() -> None:
+def _ignore_change() -> None:
     """Nobody wants to know of members yet."""

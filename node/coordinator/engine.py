@@ -12,15 +12,16 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, Literal, Protocol, TypeVar, runtime_checkable
 
+import msgspec
 from msgspec import Struct
 
 from node.caller import Caller
 from node.coordinator.operations import Status as Status
-from node.coordinator.state.starter import Starter
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.errors import ThaiyyalError
+from node.language.messages import NewDataKey, StepError, Usage, WorkflowClassification
 from node.values.fields import BigValue, Plain
-from thaiyyal.names import Pin
-from workflow.messages import Marks, NewKey, StepError, Usage
+from thaiyyal.api.workflows.names import VersionPin
 
 T = TypeVar("T")
 
@@ -39,24 +40,24 @@ StepStatus = Literal[
 ]
 
 
-INLINE: Final = " (inline)"
+INLINE_SUFFIX: Final = " (inline)"
 """Behind the `workflow_id` of an execution whose workflow was sent along under the id of a registered one, and is none
 of its versions: it is listed, limited and counted apart. No registered id can end so."""
 
-DRAFT: Final = " (draft)"
+DRAFT_SUFFIX: Final = " (draft)"
 """The same of one that was sent along as a draft of that workflow, by somebody who may register it: rules take it for
 that one. Its version is DRAFT_VERSION."""
 DRAFT_VERSION: Final = 0
 
-TRIAL_TAG: Final = "trial"
+TEST_RUN_TAG: Final = "trial"
 """The tag of a trial: the id of the step that is tried, or WHOLE_TRIAL."""
-WHOLE_TRIAL: Final = "*"
+FULL_TEST_RUN: Final = "*"
 
 
-def is_trial(workflow_id: str, tags: Mapping[str, str]) -> bool:
+def is_test_run(workflow_id: str, tags: Mapping[str, str]) -> bool:
     """That of one step has no workflow's id; people's own tags of this name are told apart by that."""
-    return TRIAL_TAG in tags and (
-        not workflow_id or workflow_id.endswith(DRAFT) or tags[TRIAL_TAG] == WHOLE_TRIAL
+    return TEST_RUN_TAG in tags and (
+        not workflow_id or workflow_id.endswith(DRAFT_SUFFIX) or tags[TEST_RUN_TAG] == FULL_TEST_RUN
     )
 
 
@@ -66,7 +67,7 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     execution_id: str
     workflow: bytes | None = None
     workflow_id: str | None = None
-    version: Pin = None  # a label from feature level 10 on
+    version: VersionPin = None  # a label from feature level 10 on
     inputs: bytes | None = None
     priority: int = 5
     tags: dict[str, str] = {}
@@ -80,14 +81,16 @@ class StartRequest(Struct, frozen=True, kw_only=True, array_like=True):
     )
     trace: str = ""
     """Below which it is told (trace_ids); "": it is not traced."""
-    starter: Starter | None = None  # what starts it by itself
+    starter: TriggerOrigin | None = None  # what starts it by itself
     claim: Plain = b""  # see `commands.Start`
     slot: str | None = None  # the key by which the starter's turns are shared, if it has one: see Starter.key
     is_literal: bool = False  # the inputs are a stranger's: what looks like the name of a payload is none
     draft_of: str = ""  # with `workflow`: whose rights its steps are to have (leader/sent_along.py)
-    marks: Marks | None = None  # by which its inputs are sealed, under `row`
-    row: NewKey | None = None
-    more_marks: Marks | None = None  # they count together with those of its workflow
+    marks: WorkflowClassification | None = None  # by which its inputs are sealed, under `row`
+    row: NewDataKey | None = None
+    extra_classification: WorkflowClassification | None = msgspec.field(
+        default=None, name="more_marks"
+    )  # they count together with those of its workflow
     sources: tuple[Plain, ...] = ()  # rows that its inputs were under: it is about the same people
     slot_of: str = ""  # the expression that has given `slot`
     known_as: tuple[Plain, ...] = ()  # what else its idempotency key may stand for; compared, never stored
@@ -160,7 +163,7 @@ class ExecutionView(Struct, frozen=True, kw_only=True, array_like=True):
     usage: Usage | None = None
     """With `steps`: of all attempts. Also without them it tells what it has waited for other regions, if anything."""
     signal: SignalView | None = None  # in the answer to a signal
-    starter: Starter | None = None  # what has started it by itself
+    starter: TriggerOrigin | None = None  # what has started it by itself
     label: str = ""  # by which it was started
     expected_end: tuple[float, float] | None = (
         None  # 80 of 100 end between these; in the leader's `get` alone
@@ -183,7 +186,7 @@ class ExecutionSummary(Struct, frozen=True, kw_only=True, array_like=True):
     number: int = 0  # the list goes on below it; 0: the leader does not tell that
 
 
-class Page(Struct, frozen=True, kw_only=True, array_like=True):
+class ExecutionPage(Struct, frozen=True, kw_only=True, array_like=True):
     """Newest first; `cursor` continues after the last item, None at the end."""
 
     items: list[ExecutionSummary]
@@ -212,7 +215,7 @@ class ExecutionEvent(Struct, frozen=True, kw_only=True, array_like=True):
     detail: dict[str, Any] = {}
 
 
-class Broken(Struct, frozen=True, array_like=True):
+class BrokenCaller(Struct, frozen=True, array_like=True):
     """A call that another version breaks. `workflow_id`: the caller's own, "" for a row such as a schedule."""
 
     caller: str
@@ -227,15 +230,15 @@ class Compatibility(Struct, frozen=True, array_like=True):
 
     required: tuple[str, ...] = ()
     gone: tuple[str, ...] = ()
-    callers: tuple[Broken, ...] = ()
+    callers: tuple[BrokenCaller, ...] = ()
     hidden: int = 0
 
 
-class Standing(Struct, frozen=True, array_like=True):
+class VersionStatus(Struct, frozen=True, array_like=True):
     """A version among the others of its workflow; 0 for none."""
 
     labels: tuple[str, ...]
-    is_turned_back: bool
+    is_rolled_back: bool = msgspec.field(name="is_turned_back")
     live: int
     oldest: int
     newest: int
@@ -243,7 +246,7 @@ class Standing(Struct, frozen=True, array_like=True):
     applied: int
 
 
-class Wishes(Struct, frozen=True, array_like=True):
+class RegistrationOptions(Struct, frozen=True, array_like=True):
     """What a registration says of `live`."""
 
     hold: bool = False
@@ -264,7 +267,7 @@ class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
     payload: Plain | None = None
     steps_total: int = 0
     signers: tuple[str, ...] = ()
-    standing: Standing | None = None  # None: the leader knows no labels
+    standing: VersionStatus | None = None  # None: the leader knows no labels
     compatibility: Compatibility | None = None  # in the answer to a registration
     warnings: tuple[str, ...] = ()  # there too
 
@@ -274,7 +277,7 @@ class WorkflowView(Struct, frozen=True, kw_only=True, array_like=True):
         return self.version if self.standing is None else self.standing.newest
 
 
-class Freshness(Struct, frozen=True, kw_only=True):
+class ReplicaFreshness(Struct, frozen=True, kw_only=True):
     """How far a replica is. `age_s`: since its newest entry was made; nothing newer than that is in it."""
 
     applied_index: int
@@ -317,7 +320,7 @@ class Engine(Protocol):
         """Events with `seq > after`, then live ones; ends after the execution's terminal event."""
         ...
 
-    def freshness(self) -> Freshness | None:
+    def freshness(self) -> ReplicaFreshness | None:
         """Of this node's own replica; None when it has none: then nothing is read stale."""
         ...
 
@@ -327,7 +330,7 @@ class Engine(Protocol):
 
 
 @runtime_checkable
-class Forwards(Protocol):
+class ForwardingEngine(Protocol):
     """An engine that is one of several: another node may lead."""
 
     async def leader_stats(self) -> LeaderStats:

@@ -16,20 +16,20 @@ from typing import Final, Protocol
 
 import msgspec
 
-from node.clocks import LOOK_S
+from node.clocks import RECHECK_S
 from node.coordinator.clock import Clock
-from node.coordinator.definitions import Compiled
-from node.coordinator.leader.scheduler import is_current, key_of
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.apply import Rule, apply
+from node.coordinator.run.apply import TransitionFactory, apply
 from node.coordinator.run.transition import Transition
 from node.coordinator.settings import Settings
 from node.coordinator.state.commands import Command
-from node.coordinator.state.effects import Accepted, Effects, Ready, TimerSet
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted, TimerSet
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import AttemptKey, Execution, Stage, State, encode_execution
-from workflow.messages import SegmentResult, StepError, Task
+from node.language.messages import SegmentResult, StepError, Task
 
 AT_ONCE_MAX: Final = 100
 """Attempts that run at the same time; the others wait their turn."""
@@ -39,7 +39,7 @@ WRITES_END_S: Final = Settings().writes_end_s
 RunTask = Callable[[Task], Awaitable[SegmentResult]]
 
 
-class World(Protocol):
+class SimulatedWorld(Protocol):
     """All that comes from outside, and when: reports, timers, signals, what operators do. Its time is virtual."""
 
     def note(self, fx: Effects) -> None:
@@ -52,18 +52,18 @@ class World(Protocol):
         """Nothing is ready: set the clock, and `do` what comes next. False: nothing does."""
 
 
-class InProcess:
+class InProcessEngine:
     """Owner of one execution and everything that it starts. Used once."""
 
     def __init__(
         self,
-        compiled: Compiled,
+        compiled: CompiledDefinition,
         run_task: RunTask,
         clock: Clock,
         *,
         chance: Callable[[], float] = random.random,
-        rule: Rule = Transition,
-        world: World | None = None,
+        rule: TransitionFactory = Transition,
+        world: SimulatedWorld | None = None,
     ) -> None:
         """With a `world` it is driven by `follow`, else by `run`."""
         self._compiled = compiled
@@ -74,7 +74,7 @@ class InProcess:
         self._world = world
         self._state = State()
         self._state.level = LEVEL  # no other version takes part
-        self._ready: deque[Ready] = deque()
+        self._ready: deque[ReadyAttempt] = deque()
         self._running: dict[AttemptKey, asyncio.Task[None]] = {}
         self._timers: dict[TimerSet, asyncio.TimerHandle] = {}
         self._execution: Execution | None = None
@@ -118,8 +118,8 @@ class InProcess:
         )
         try:
             put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
-            answer = self.do(put, start).answers[1]
-            assert isinstance(answer, Accepted)
+            answer = self.apply_commands(put, start).answers[1]
+            assert isinstance(answer, StartAccepted)
             assert answer.execution is not None
             self._execution = answer.execution
             if not self._execution.status:
@@ -133,7 +133,7 @@ class InProcess:
             if self._running:
                 await asyncio.wait(self._running.values())
 
-    def do(self, *commands: Command) -> Effects:
+    def apply_commands(self, *commands: Command) -> Effects:
         """One batch, at the time of the clock: a start, a workflow to register, a signal, what an operator asks."""
         fx = apply(self._state, c.Batch(self._clock.wall(), self._chance(), 0, list(commands)), self._rule)
         if self._world is None:
@@ -150,7 +150,7 @@ class InProcess:
             if ended.execution.parent is not None:
                 self._ended_children[ended.execution.id] = ended.execution
         for each in fx.ended_children:
-            self.do(c.ContinueChild(each, encode_execution(self._ended_children[each.child_id])))
+            self.apply_commands(c.ContinueChild(each, encode_execution(self._ended_children[each.child_id])))
 
     def _perform(self, fx: Effects) -> None:
         loop = asyncio.get_running_loop()
@@ -159,7 +159,7 @@ class InProcess:
             if handle is not None:
                 handle.cancel()
         for timer in fx.timers:
-            delay = min(max(timer.due - self._clock.wall(), 0.0), LOOK_S)
+            delay = min(max(timer.due - self._clock.wall(), 0.0), RECHECK_S)
             self._timers[timer] = loop.call_later(delay, self._fire, timer)
         self._ready.extend(fx.ready)
         for key in fx.cancels:
@@ -176,7 +176,7 @@ class InProcess:
                 loop.call_soon(self._withdraw, key)
         if fx.finished and self._execution is not None and self._execution.status and not self._ended.done():
             self._ended.set_result(None)
-        loop.call_soon(self._hand_out)
+        loop.call_soon(self._dispatch)
 
     def _stop_unless_cancelled(self, execution_id: str, write: asyncio.Task[None]) -> None:
         """Interrupt a write after `WRITES_END_S`, unless its execution is cancelled and waits for it."""
@@ -188,33 +188,33 @@ class InProcess:
         early = timer.due - self._clock.wall()
         if early > 0:
             delay = min(
-                early + 0.001, LOOK_S
+                early + 0.001, RECHECK_S
             )  # the two clocks differ by a little, and by more when the machine sleeps
             self._timers[timer] = asyncio.get_running_loop().call_later(delay, self._fire, timer)
             return
         self._timers.pop(timer, None)
-        self.do(c.TimerFired(timer.key.id, timer.key.segment, timer.key.path, timer.key.attempt))
+        self.apply_commands(c.TimerFired(timer.key.id, timer.key.segment, timer.key.path, timer.key.attempt))
 
     def _withdraw(self, key: AttemptKey) -> None:
         """An attempt that was never handed out, and whose execution or loop is ending."""
         if self._execution is not None and not self._execution.status:
-            self.do(c.Withdrawn(*key))
+            self.apply_commands(c.Withdrawn(*key))
 
-    def _hand_out(self) -> None:
+    def _dispatch(self) -> None:
         while self._ready and len(self._running) < AT_ONCE_MAX:
             ready = self._ready.popleft()
             if not is_current(ready):
                 continue
             key = key_of(ready)
             if ready.attempt.stage == Stage.QUEUED:
-                self.do(c.Grant([key]))
+                self.apply_commands(c.GrantWrites([key]))
                 continue
             task = task_for(ready, ready.program.timeouts[ready.attempt.segment])
             running = asyncio.create_task(self._run(key, task), name=f"step {key}")
             self._running[key] = running
-            running.add_done_callback(partial(self._after, key))
+            running.add_done_callback(partial(self._on_task_done, key))
 
-    def _after(self, key: AttemptKey, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, key: AttemptKey, task: asyncio.Task[None]) -> None:
         """A fault of ours in a background task ends the run."""
         if self._running.pop(key, None) is not None and not self._ended.done():
             self._withdraw(key)  # it was stopped before its first line, and nobody else reports that
@@ -243,4 +243,4 @@ class InProcess:
             result = msgspec.structs.replace(
                 result, wait=None, error=StepError("needs_node", text, node, retryable=False)
             )
-        self.do(c.Completed(*key, result))
+        self.apply_commands(c.Completed(*key, result))

@@ -21,35 +21,35 @@ ForcedState = Literal["open", "closed", "auto"]
 """What an operator may ask of a breaker; `auto`: it decides by itself again."""
 
 
-class Pause(Struct, frozen=True, array_like=True, tag=1):
+class PauseOperation(Struct, frozen=True, array_like=True, tag=1):
     """Hand out nothing more of it. What runs goes on, and its results count; timers and signals are taken."""
 
     by: str = ""
     reason: str = ""
 
 
-class Resume(Struct, frozen=True, array_like=True, tag=2):
+class ResumeOperation(Struct, frozen=True, array_like=True, tag=2):
     """Hand out again."""
 
     by: str = ""
     reason: str = ""
 
 
-class Terminate(Struct, frozen=True, array_like=True, tag=3):
+class TerminateOperation(Struct, frozen=True, array_like=True, tag=3):
     """End it at once, with the executions that it waits for. What runs is stopped, and its results are dropped."""
 
     by: str = ""
     reason: str = ""
 
 
-class Retry(Struct, frozen=True, array_like=True, tag=4):
+class RetryOperation(Struct, frozen=True, array_like=True, tag=4):
     """Bring a failed execution back, and run its unfinished steps again. In-doubt writes keep their keys."""
 
     by: str = ""
     reason: str = ""
 
 
-class Skip(Struct, frozen=True, array_like=True, tag=5):
+class SkipOperation(Struct, frozen=True, array_like=True, tag=5):
     """Take `value` (encoded) as the result of a step that waits or has failed, and go on."""
 
     step: str
@@ -59,7 +59,7 @@ class Skip(Struct, frozen=True, array_like=True, tag=5):
     reason: str = ""
 
 
-class Fork(Struct, frozen=True, array_like=True, tag=6):
+class ForkOperation(Struct, frozen=True, array_like=True, tag=6):
     """Start execution `id` with the results that another one had before `step`. The other one is kept as it is.
 
     `inputs` (an encoded object) replaces its inputs, `results` results of steps before (encoded, by step). `keys` and
@@ -90,7 +90,7 @@ class Fork(Struct, frozen=True, array_like=True, tag=6):
         return self.at is not None or bool(self.path) or self.workflow is not None or self.version is not None
 
     @property
-    def is_new(self) -> bool:
+    def needs_recording_level(self) -> bool:
         """Does it say anything that members below feature level 15 would pass over?"""
         return self.needs_recording or self.is_paused
 
@@ -105,10 +105,12 @@ class Fork(Struct, frozen=True, array_like=True, tag=6):
         return [name for name, is_replaced in replaced.items() if is_replaced]
 
 
-Operation = Pause | Resume | Terminate | Retry | Skip | Fork
+Operation = (
+    PauseOperation | ResumeOperation | TerminateOperation | RetryOperation | SkipOperation | ForkOperation
+)
 
 
-class KeptResult(Struct, frozen=True, array_like=True):
+class ReusedResult(Struct, frozen=True, array_like=True):
     """`stale`: what it has read, and the fork has otherwise, as expressions. `given`: by whoever forks."""
 
     step: str
@@ -117,7 +119,7 @@ class KeptResult(Struct, frozen=True, array_like=True):
     given: bool
 
 
-class StepAhead(Struct, frozen=True, array_like=True):
+class UpcomingStep(Struct, frozen=True, array_like=True):
     """`certain`: it runs unless something fails. `expected`: that, or the origin has run it there."""
 
     step: str
@@ -126,7 +128,7 @@ class StepAhead(Struct, frozen=True, array_like=True):
     expected: bool
 
 
-class SentBefore(Struct, frozen=True, array_like=True):
+class RepeatedWrite(Struct, frozen=True, array_like=True):
     """A write, or the start of a child. `event`: of the origin; None: its history does not tell it."""
 
     step: str
@@ -135,19 +137,19 @@ class SentBefore(Struct, frozen=True, array_like=True):
     in_doubt: bool = False  # the write, or a write of the child, is in doubt in the origin
 
 
-class Forecast(Struct, frozen=True, array_like=True):
+class ForkPreview(Struct, frozen=True, array_like=True):
     """What a fork would do. `at` None: it is from a step, with all that does not follow that."""
 
     origin: str
     at: int | None
-    kept: list[KeptResult]
-    runs: list[StepAhead]
-    writes_again: list[SentBefore]
+    kept: list[ReusedResult]
+    runs: list[UpcomingStep]
+    writes_again: list[RepeatedWrite]
     counts: dict[str, int]
     lines: list[str]
 
 
-class Reason(Struct, frozen=True, kw_only=True, array_like=True):
+class StepWaitReason(Struct, frozen=True, kw_only=True, array_like=True):
     """Why one step does not go on. `code` is stable; times are cluster time; `to_change` is what would change it."""
 
     step: str
@@ -174,13 +176,13 @@ class WriteView(Struct, frozen=True, kw_only=True, array_like=True):
     resolve: str = ""  # the command with which a person supplies its result, if there is one
 
 
-class Why(Struct, frozen=True, kw_only=True, array_like=True):
+class ExecutionExplanation(Struct, frozen=True, kw_only=True, array_like=True):
     """Why an execution is where it is. `more`: reasons that were left out."""
 
     execution_id: str
     status: Status
     text: str
-    reasons: list[Reason] = []
+    reasons: list[StepWaitReason] = []
     more: int = 0
     to_change: str = ""
     writes: list[WriteView] = []  # those in doubt come first

@@ -16,22 +16,22 @@ from typing import Any, Final
 import msgspec
 
 from node.beat import until_beat
+from node.coordinator.change_feed import ChangeFeed
 from node.coordinator.clock import ClusterClock
-from node.coordinator.feed import Feed
 from node.coordinator.run.apply import apply
 from node.coordinator.run.commands import CORE
 from node.coordinator.settings import Settings
-from node.coordinator.state.commands import Batch, Part
+from node.coordinator.state.commands import Batch, BatchPart
 from node.coordinator.state.effects import Effects
-from node.coordinator.state.levels import CommandUnknown, check_spoken
+from node.coordinator.state.feature_levels import CommandUnknown, check_level_supported
 from node.coordinator.state.schema import Schema
-from node.coordinator.state.store.copies import Copy, begin_copy
+from node.coordinator.state.store.copies import StoreCopy, begin_copy
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 
 OnApplied = Callable[[Batch[Any], Effects], None]
 
-_LOOK_EVERY_S: Final = 0.005
+_POLL_INTERVAL_S: Final = 0.005
 
 
 class Replica:
@@ -46,11 +46,11 @@ class Replica:
         self._clock = clock
         self._settings = settings
         self.state, self.applied_index, self._term = stores.load()
-        self.feed = Feed(self.applied_index)
+        self.feed = ChangeFeed(self.applied_index)
         self._parts: list[bytes] = []  # of the one big batch under way
         self._parts_token = 0
-        self._read_ahead: deque[tuple[bytes, Batch[Any] | Part]] = deque(maxlen=settings.proposals_max)
-        self._flush_asked = asyncio.Event()
+        self._read_ahead: deque[tuple[bytes, Batch[Any] | BatchPart]] = deque(maxlen=settings.proposals_max)
+        self._flush_requested = asyncio.Event()
         self._begin_wanted = False  # by a flush that waits for the end of a big batch
         self._flush_begun = asyncio.Event()
         self._last_flush_index = self.applied_index
@@ -61,13 +61,13 @@ class Replica:
         self._swap = threading.Lock()  # short: between a flush that begins and a snapshot that takes effect
         self._restoring = False
         self._flushers = 0
-        self._whole = (
+        self._is_consistent = (
             True  # no entry has stopped in the middle: then the state is of no index, and is never written
         )
         self.follows_clock = True
         """Entries may be ahead of this replica's clock. Not while it leads: their time is its own."""
         self.on_applied: OnApplied = _ignore
-        self.on_restored: Callable[[], None] = _nobody
+        self.on_restored: Callable[[], None] = _ignore_restore
         """*(thread)* The state was replaced by a snapshot."""
         self.dropped_total = 0
 
@@ -79,14 +79,14 @@ class Replica:
             self._term = term
             self._parts = []  # of a leader that is gone; its client was told that the outcome is unknown
         results: list[object] = []
-        self._whole = False
+        self._is_consistent = False
         self._applying = index
         for data in commands:
             entry = self._decode(data, index)
             batch = entry if type(entry) is Batch else self._assemble(entry)  # type: ignore[arg-type]
             results.append(self._apply(batch) if batch is not None else None)
         self.applied_index = index
-        self._whole = True
+        self._is_consistent = True
         if self._begin_wanted and not self._parts:
             self._begin_flush()
         return results
@@ -104,15 +104,15 @@ class Replica:
 
     def _apply(self, batch: Batch[Any]) -> list[object]:
         fx = apply(self.state, batch)
-        check_spoken(self.state.level, self._settings.feature_level)
+        check_level_supported(self.state.level, self._settings.feature_level)
         self.dropped_total += fx.dropped
-        self.feed.note(self._applying, fx)
+        self.feed.record(self._applying, fx)
         if fx.finished:
             self._stores.add_ended(fx.finished)
             if self._stores.waiting >= self._settings.flush_rows_max:
-                self._flush_asked.set()
-        if fx.moves and self._stores.add_moves(fx.moves) >= self._settings.flush_moves_max:
-            self._flush_asked.set()
+                self._flush_requested.set()
+        if fx.moves and self._stores.add_recorded_events(fx.moves) >= self._settings.flush_moves_max:
+            self._flush_requested.set()
         if fx.rewritten:
             self._stores.add_ended(fx.rewritten)
         if fx.audited:
@@ -134,7 +134,7 @@ class Replica:
         """What was proposed and never applied would stay in memory; the rest is decoded once more."""
         self._read_ahead.clear()
 
-    def _decode(self, data: bytes, index: int) -> Batch[Any] | Part:
+    def _decode(self, data: bytes, index: int) -> Batch[Any] | BatchPart:
         """Raises CommandUnknown: to go on without it would make another state than the others have."""
         while self._read_ahead:
             ahead, entry = self._read_ahead[0]
@@ -151,7 +151,7 @@ class Replica:
                 "it, or a newer one; nothing of the entry was kept"
             ) from error
 
-    def _assemble(self, part: Part) -> Batch[Any] | None:
+    def _assemble(self, part: BatchPart) -> Batch[Any] | None:
         """A leader sends one big batch at a time: a first part ends whatever was under way."""
         if part.index == 0:
             self._parts = [part.chunk]
@@ -182,17 +182,17 @@ class Replica:
             self._restoring = True
         try:
             state, installed = self._stores.install(index, chunks)
-            state.payloads.take_over(self.state.payloads)
+            state.payloads.inherit_deletions(self.state.payloads)
             with self._swap:
-                self.feed = Feed(installed)
+                self.feed = ChangeFeed(installed)
                 self.state, self.applied_index, self._term, self._parts = state, installed, term, []
         finally:
             self._restoring = False
         self.on_restored()
 
-    async def begin_copy(self) -> Copy:
+    async def begin_copy(self) -> StoreCopy:
         """A copy of everything that was acknowledged before the call, at least. Needs `run_flushes` running."""
-        return await begin_copy(self._stores, self.applied_index, self._flush_asked.set)
+        return await begin_copy(self._stores, self.applied_index, self._flush_requested.set)
 
     # ---- flushing ---------------------------------------------------------------------------------------------
 
@@ -204,23 +204,25 @@ class Replica:
             pause_s = self._stores.big_bytes / settings.flush_big_bytes_per_s
             pause_s = max(settings.flush_interval_s, min(pause_s, settings.flush_interval_s_max))
             if self.applied_index == self._last_flush_index and not self._stores.big_bytes:
-                await until_beat(pause_s, unless=self._flush_asked)
+                await until_beat(pause_s, unless=self._flush_requested)
             else:  # not on the beat: all voters would be busy with it at once
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause_s):
-                        await self._flush_asked.wait()
+                        await self._flush_requested.wait()
             await self.flush()
 
     async def flush(self) -> None:
         """Bring the stores up to the state. Returns at once when they are, or when a flush is under way. One whose
         caller was cancelled is finished by the next."""
-        self._flush_asked.clear()
-        is_left = self._stores.is_flushing
-        if not self._whole or (self._flushers if is_left else self.applied_index == self._last_flush_index):
+        self._flush_requested.clear()
+        is_unfinished = self._stores.is_flushing
+        if not self._is_consistent or (
+            self._flushers if is_unfinished else self.applied_index == self._last_flush_index
+        ):
             return
         self._flushers += 1
         try:
-            if is_left:
+            if is_unfinished:
                 pass
             elif self._parts:
                 self._flush_begun.clear()
@@ -230,11 +232,11 @@ class Replica:
                 self._begin_flush()
             await self._stores.finish(self.state)
         except asyncio.CancelledError:
-            self._flush_asked.set()
+            self._flush_requested.set()
             raise
         finally:
             self._flushers -= 1
-        if is_left:
+        if is_unfinished:
             await self.flush()
 
     async def wait_durable(self, wait_s: float) -> None:
@@ -244,8 +246,8 @@ class Replica:
         try:
             async with asyncio.timeout(wait_s):
                 while self._stores.durable_index < target:
-                    self._flush_asked.set()
-                    await asyncio.sleep(_LOOK_EVERY_S)
+                    self._flush_requested.set()
+                    await asyncio.sleep(_POLL_INTERVAL_S)
         except TimeoutError:
             raise Unavailable(
                 f"the stores could not be written up to entry {target} within {wait_s:g} s "
@@ -265,5 +267,5 @@ def _ignore(batch: Batch[Any], fx: Effects) -> None:
     """Nobody listens yet: the log is being replayed."""
 
 
-def _nobody() -> None:
+def _ignore_restore() -> None:
     """Nobody listens yet: the log is being opened."""

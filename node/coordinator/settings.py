@@ -8,8 +8,8 @@ from typing import Final
 
 import msgspec
 
-from node.coordinator.state.audit_segments import RECORDS_MAX
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.audit.audit_segments import RECORDS_MAX
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
 
 MIB = 1024 * 1024
@@ -261,35 +261,35 @@ FLOW_LIMITS: Final = (
     "audit_segment_max",
 )
 """What an operator sets with `start --limit`: how much is let in, what goes first, what is kept."""
-_OF_LETTERS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max": "count_max"}
+_DEAD_LETTER_LIMITS: Final = {"dead_letters_keep_s": "keep_s", "dead_letters_max": "count_max"}
 
 
 def with_limits(settings: Settings, limits: Mapping[str, str]) -> Settings:
     """The settings with these of FLOW_LIMITS changed. Raises ValueError for another name, or no number from 1 on;
     `recordings_bytes_max` may be 0."""
     changed: dict[str, float | int] = {}
-    letters: dict[str, float | int] = {}
+    dead_letter_changes: dict[str, float | int] = {}
     for name, text in limits.items():
         if name not in FLOW_LIMITS:
             raise ValueError(f"{name!r} is not a limit; there are {', '.join(FLOW_LIMITS)}")
-        whole = not name.endswith("_s")
+        is_integer = not name.endswith("_s")
         try:
-            value = int(text) if whole else float(text)
+            value = int(text) if is_integer else float(text)
         except ValueError:
             value = -1
         least = 0 if name == "recordings_bytes_max" else 1
         if not least <= value < 2**53:
             raise ValueError(
-                f"{name} must be a {'whole ' if whole else ''}number of at least {least}, not {text!r}"
+                f"{name} must be a {'whole ' if is_integer else ''}number of at least {least}, not {text!r}"
             )
         if name == "audit_segment_max" and value > RECORDS_MAX:
             raise ValueError(f"{name} is {RECORDS_MAX} at most, not {text}")
-        if name in _OF_LETTERS:
-            letters[_OF_LETTERS[name]] = value
+        if name in _DEAD_LETTER_LIMITS:
+            dead_letter_changes[_DEAD_LETTER_LIMITS[name]] = value
         else:
             changed[name] = value
     replicated = settings.limits
-    if letters:
-        kept = msgspec.structs.replace(replicated.dead_letters, **letters)
-        replicated = msgspec.structs.replace(replicated, dead_letters=kept)
+    if dead_letter_changes:
+        updated = msgspec.structs.replace(replicated.dead_letters, **dead_letter_changes)
+        replicated = msgspec.structs.replace(replicated, dead_letters=updated)
     return replace(settings, limits=replicated, **changed)  # type: ignore[arg-type]

@@ -8,11 +8,11 @@ from functools import lru_cache
 from typing import Final
 
 from node.coordinator.state.state import State
+from node.language.messages import ControlPlan
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError
 from node.tenants import name_of
-from node.values.policy_keys import keys_or_shared
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import ExpressionError
-from workflow.messages import ControlPlan
+from node.values.policy_keys import compute_keys_or_shared
 
 _NAMES_SHOWN: Final = 3
 _PREFIX: Final = re.compile(r"""\s*(?:'([^']*)'|"([^"]*)")\s*\+""")
@@ -66,6 +66,6 @@ def _pattern_of(text: str, tenant: str) -> _Pattern | None:
     if "execution" in names:
         return None
     if names <= {"tenant"}:
-        return keys_or_shared([text], None, tenant, "")[0]
+        return compute_keys_or_shared([text], None, tenant, "")[0]
     prefix, suffix = _PREFIX.match(text), _SUFFIX.search(text)
     return "".join(prefix.groups("")) if prefix else "", "".join(suffix.groups("")) if suffix else ""

@@ -1,17 +1,18 @@
-"""What people use, a folder for each. The folder is the list: nothing else names them.
+"""Discovers the product's features. Each folder here is one feature, and no list names them.
 
-What a feature gives stands in a module of its own, which is imported when somebody asks for it. In `kv`, say:
+A feature contributes to the node through modules with fixed names, which are imported on demand. Read `kv/` first:
 
-    kv/state.py      what is replicated: its `Table`s, and the `Command`s that change them
-    kv/questions.py  what any node asks the leader: its kinds of `Question` and `Change`
-    kv/api.py        each `Route` with its handler; SCHEMAS, what they answer, by name; TAG, the heading over them in
-                     the OpenAPI document, and TAG_ABOUT, what is said there (by one feature, where several share it)
+    kv/state.py    the replicated `Table`s, and the `Command`s that change them
+    kv/queries.py  the `Query` and `Mutation` types that any node can send to the leader
+    kv/api.py      the `Route`s with their handlers, and their parts of the OpenAPI document: SCHEMAS (responses by
+                   name), TAG (the heading) and TAG_ABOUT (its text, given by only one of the features that share it)
 
-One that also works in the background of every node has a `Part` for that (`step_logs/background.py`), and metrics of
-what it counts (`step_logs/metrics.py`).
+A feature can also run a `BackgroundService` on every node (`triggers/background.py`), and declare metrics
+(`triggers/metrics.py`). A large feature, such as `access/`, has none of these modules itself. Each of its sub-packages
+is then a component that contributes in the same way.
 
-`python -m node.features` lists them. This module itself needs nothing but Python: the console's build runs one below it
-without our dependencies.
+`python -m node.features` lists them all. This module needs only the standard library, because the console's build
+imports it without the product's dependencies.
 """
 
 from __future__ import annotations
@@ -22,69 +23,90 @@ from dataclasses import dataclass
 from functools import cache
 from importlib import import_module
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 if TYPE_CHECKING:
-    from node.cluster.background import Part
-    from node.cluster.questions import Kind
+    from node.cluster.background import BackgroundService
+    from node.cluster.rpc.queries import RequestType
     from node.coordinator.state.schema import Schema
-    from node.telemetry.metrics import Group
+    from node.telemetry.metrics import MetricGroup
 
 T = TypeVar("T")
+
+_CONTRIBUTING_MODULES: Final = ("api", "background", "metrics", "queries", "state")
 
 
 @dataclass(frozen=True, slots=True)
 class Feature:
-    """One folder. `about` is the first line of its docstring."""
+    """A feature, or one component of a large feature."""
 
     name: str
+    """The package's name below `node.features`, such as `kv` or `access.tokens`."""
     about: str
+    """The first line of the package's docstring."""
+    stable_id: str = ""
+    """The key in `/v1/status`, which also determines the order of tables, routes and services.
+
+    It is the folder's name, unless the package sets `STABLE_ID` because it was released under another name.
+    """
 
     def module(self, name: str) -> Mapping[str, Any]:
         """What stands in a module of this feature. Empty where it has none of this name."""
-        where = f"{__name__}.{self.name}.{name}"
-        return vars(import_module(where)) if find_spec(where) else {}
+        module_path = f"{__name__}.{self.name}.{name}"
+        return vars(import_module(module_path)) if find_spec(module_path) else {}
 
-    def made(self, module: str, *kinds: type) -> list[Any]:
+    def find_definitions(self, module: str, *kinds: type) -> list[Any]:
         """Classes and objects of these kinds that a module of this feature makes itself, or has of its namesake in a
         folder below."""
 
         def is_own(path: str) -> bool:
-            first, *rest = path.removeprefix(f"{__name__}.").split(".")
-            return first == self.name and len(rest) in (1, 2) and rest[-1] == module
+            prefix = f"{__name__}.{self.name}."
+            rest = path.removeprefix(prefix).split(".")
+            return path.startswith(prefix) and len(rest) <= 2 and rest[-1] == module
 
         return [
-            thing
-            for thing in self.module(module).values()
-            if (isinstance(thing, type) and issubclass(thing, kinds) and is_own(thing.__module__))
-            or isinstance(thing, kinds)
+            item
+            for item in self.module(module).values()
+            if (isinstance(item, type) and issubclass(item, kinds) and is_own(item.__module__))
+            or isinstance(item, kinds)
         ]
 
 
 @cache
 def features() -> tuple[Feature, ...]:
-    """All of them, in order of names."""
-    names = sorted(found.name for found in pkgutil.iter_modules(__path__) if found.ispkg)
-    abouts = [(import_module(f"{__name__}.{name}").__doc__ or "").partition("\n")[0] for name in names]
-    return tuple(Feature(name, about.rstrip(".")) for name, about in zip(names, abouts, strict=True))
+    """Return all features and components, ordered by stable ID."""
+    found = []
+    for folder in _sub_packages(__name__):
+        is_split = not any(find_spec(f"{folder}.{module}") for module in _CONTRIBUTING_MODULES)
+        for path in _sub_packages(folder) if is_split else [folder]:
+            package = import_module(path)
+            summary = (package.__doc__ or "").partition("\n")[0].rstrip(".")
+            stable_id = getattr(package, "STABLE_ID", path.rpartition(".")[2])
+            found.append(Feature(path.removeprefix(f"{__name__}."), summary, stable_id))
+    return tuple(sorted(found, key=lambda feature: feature.stable_id))
+
+
+def _sub_packages(package: str) -> list[str]:
+    modules = pkgutil.iter_modules(import_module(package).__path__, f"{package}.")
+    return [module.name for module in modules if module.ispkg]
 
 
 def load() -> None:
     """Import the modules of all features that a node needs in order to start."""
     schema()
-    for module in ("questions", "background", "api"):
+    for module in ("queries", "background", "api"):
         for feature in features():
             feature.module(module)
 
 
-def united(what: str, given: Iterable[tuple[Feature, str, T]]) -> dict[str, T]:
+def merge_unique(kind: str, entries: Iterable[tuple[Feature, str, T]]) -> dict[str, T]:
     """What features give, by name. Raises ValueError where two give different things the same name."""
     found: dict[str, tuple[Feature, T]] = {}
-    for feature, name, thing in given:
-        other, known = found.setdefault(name, (feature, thing))
-        if known != thing:
-            raise ValueError(f"{other.name} and {feature.name} both have the {what} {name}")
-    return {name: thing for name, (_, thing) in found.items()}
+    for feature, name, item in entries:
+        other, known = found.setdefault(name, (feature, item))
+        if known != item:
+            raise ValueError(f"{other.name} and {feature.name} both have the {kind} {name}")
+    return {name: item for name, (_, item) in found.items()}
 
 
 @cache
@@ -97,50 +119,65 @@ def schema() -> Schema:
 
     core = Feature("coordinator", "")
     tables = [(core, table) for table in CORE.tables]
-    tables += [(feature, table) for feature in features() for table in feature.made("state", Table)]
+    tables += [
+        (feature, table) for feature in features() for table in feature.find_definitions("state", Table)
+    ]
     commands = [(core, command) for command in CORE.commands]
     commands += [
         (feature, command)
         for feature in features()
-        for command in feature.made("state", Command)
+        for command in feature.find_definitions("state", Command)
         if command.__struct_config__.tag is not None  # else others are made of it
     ]
     # Once each, also where a feature reads another's.
-    rows = united("table", [(feature, table.name, table) for feature, table in tables])
-    known = united("command tag", [(each, str(kind.__struct_config__.tag), kind) for each, kind in commands])
+    rows = merge_unique("table", [(feature, table.name, table) for feature, table in tables])
+    known = merge_unique(
+        "command tag", [(each, str(kind.__struct_config__.tag), kind) for each, kind in commands]
+    )
     return Schema(tuple(rows.values()), tuple(known.values()))
 
 
-def questions() -> list[Kind]:
+def leader_request_types() -> list[RequestType]:
     """What any node may ask the leader."""
-    from node.api import questions as shared
-    from node.cluster import packages
-    from node.cluster.payloads import questions as marked
-    from node.cluster.questions import Change, Question
-    from node.sampling import questions as sampled
+    from node.api.shared import queries as shared
+    from node.cluster import package_cache
+    from node.cluster.payloads import queries as payload_queries
+    from node.cluster.rpc.queries import Mutation, Query
 
     common = [
         kind
-        for module in (shared, marked, sampled)
+        for module in (shared, payload_queries)
         for kind in vars(module).values()
-        if getattr(kind, "__module__", "") == module.__name__ and issubclass(kind, Question | Change)
+        if getattr(kind, "__module__", "") == module.__name__ and issubclass(kind, Query | Mutation)
     ]
-    common += [packages.PackageRevisions, packages.GetPackage]
-    return common + [kind for feature in features() for kind in feature.made("questions", Question, Change)]
+    common += [package_cache.PackageRevisions, package_cache.GetPackage]
+    return common + [
+        kind for feature in features() for kind in feature.find_definitions("queries", Query, Mutation)
+    ]
 
 
-def in_background() -> list[tuple[str, type[Part]]]:
+def background_services() -> list[tuple[str, type[BackgroundService]]]:
     """What works in the background of every node, with the name of its feature."""
-    from node.cluster.background import Part
+    from node.cluster.background import BackgroundService
 
-    return [(feature.name, kind) for feature in features() for kind in feature.made("background", Part)]
+    return [
+        (feature.stable_id, kind)
+        for feature in features()
+        for kind in feature.find_definitions("background", BackgroundService)
+    ]
 
 
-def metrics() -> list[Group]:
+def metrics() -> list[MetricGroup]:
     """The node's own, then those of features. Raises ValueError where two have the same name."""
-    from node.telemetry.metrics import GROUPS, Group
+    from node.telemetry.metrics import GROUPS, MetricGroup
 
     given = [(Feature("telemetry", ""), group) for group in GROUPS]
-    given += [(feature, group) for feature in features() for group in feature.made("metrics", Group)]
-    united("metric", [(feature, metric.name, metric) for feature, group in given for metric in group.metrics])
+    given += [
+        (feature, group)
+        for feature in features()
+        for group in feature.find_definitions("metrics", MetricGroup)
+    ]
+    merge_unique(
+        "metric", [(feature, metric.name, metric) for feature, group in given for metric in group.metrics]
+    )
     return [group for _, group in given]

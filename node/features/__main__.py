@@ -14,28 +14,32 @@ from node.coordinator.state.tables import Table
 from node.features import Feature, features
 from node.features.api import routes_of
 
-_COMMANDS: Final = Path(__file__).parents[2] / "cli" / "commands"
+_CLI: Final = Path(__file__).parents[2] / "cli"
 
 
-def _line(feature: Feature) -> tuple[str, ...]:
+def _feature_row(feature: Feature) -> tuple[str, ...]:
     """Paths without what follows the name of a thing."""
-    tables = [f"{table.name} ({table.home})" for table in feature.made("state", Table)]
+    tables = [f"{table.name} ({table.home})" for table in feature.find_definitions("state", Table)]
     paths = dict.fromkeys(re.sub(r"^((?:/v1)?/[^/:]*).*", r"\1", route.path) for route in routes_of(feature))
-    command = f"thaiyyal-node {feature.name.replace('_', '-')}"
-    has_command = (_COMMANDS / f"{feature.name}.py").exists()
+    folders = feature.name.split(".")
+    command = f"thaiyyal-node {folders[-1].replace('_', '-')}"
+    has_command = (_CLI / folders[0] / "commands" / f"{folders[-1]}.py").exists()
     return feature.name, feature.about, ", ".join(tables), " ".join(paths), command if has_command else ""
 
 
-def _free_tag() -> int:
+def _next_command_tag() -> int:
     """Behind all others: one that is missing among them may have been of a command that is gone."""
-    commands = [*CORE.commands, *(command for each in features() for command in each.made("state", Command))]
+    commands = [
+        *CORE.commands,
+        *(command for each in features() for command in each.find_definitions("state", Command)),
+    ]
     return 1 + max(command.__struct_config__.tag or 0 for command in commands)
 
 
 if __name__ == "__main__":
-    lines = [_line(feature) for feature in features()]
+    lines = [_feature_row(feature) for feature in features()]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
     for line in lines:
         cells = [cell.ljust(width) for cell, width in zip(line, widths, strict=True)]
         sys.stdout.write("    ".join(cells).rstrip() + "\n")
-    sys.stderr.write(f"free for a new command: tag={_free_tag()}\n")
+    sys.stderr.write(f"free for a new command: tag={_next_command_tag()}\n")

@@ -36,7 +36,7 @@ _NODE_ID_CHARS_MAX: Final = 64  # as in the hello of links
 _HOST_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?", re.ASCII)
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*\Z")
 _POD_NAME = re.compile(r"[^.]+\.([^.]+\.[^.]+\.svc(?:\.[^.]+)*)", re.ASCII)
-SLACK: Final = timedelta(
+BACKDATE: Final = timedelta(
     days=1
 )  # certificates begin this much earlier: another machine's clock may be behind
 
@@ -65,7 +65,7 @@ def check_node_id(node_id: str) -> str:
     return node_id
 
 
-class Authority:
+class CertificateAuthority:
     """Signs for one cluster. Holds the CA key; its repr shows nothing of it."""
 
     __slots__ = ("_certificate", "_key", "ca_cert")
@@ -76,7 +76,7 @@ class Authority:
         self.ca_cert = certificate.public_bytes(serialization.Encoding.PEM)
 
     @classmethod
-    def found(cls, cluster_id: str, *, now: datetime | None = None) -> Authority:
+    def create(cls, cluster_id: str, *, now: datetime | None = None) -> CertificateAuthority:
         """A new authority with a new key for a new cluster."""
         now = now or datetime.now(UTC)
         key = ec.generate_private_key(ec.SECP256R1())
@@ -92,7 +92,7 @@ class Authority:
             .issuer_name(name)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - 2 * SLACK)
+            .not_valid_before(now - 2 * BACKDATE)
             .not_valid_after(now + timedelta(days=AUTHORITY_DAYS))
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(key_usage(signs_certificates=True), critical=True)
@@ -102,7 +102,7 @@ class Authority:
         return cls(certificate, key)
 
     @classmethod
-    def from_pem(cls, ca_cert: bytes, ca_key: bytes) -> Authority:
+    def from_pem(cls, ca_cert: bytes, ca_key: bytes) -> CertificateAuthority:
         """The authority that was stored. Raises AuthorityInvalid."""
         try:
             certificate = read_certificate(ca_cert)
@@ -146,7 +146,7 @@ class Authority:
             .issuer_name(self._certificate.subject)
             .public_key(public_key)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - SLACK)
+            .not_valid_before(now - BACKDATE)
             .not_valid_after(min(now + timedelta(days=days), self._certificate.not_valid_after_utc))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(key_usage(signs_certificates=False), critical=True)

@@ -42,8 +42,8 @@ from node.errors import ThaiyyalError
 from node.identity.authority import (
     CERTIFICATE_DAYS,
     PEM_BYTES_MAX,
-    Authority,
     AuthorityInvalid,
+    CertificateAuthority,
     certificate_node_id,
     check_node_id,
     is_issued_by,
@@ -72,7 +72,7 @@ class IdentityDamaged(ThaiyyalError):
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class NodeIdentity:
     """Who this node is, and what it needs to prove it. The repr shows no secret."""
 
     node_id: str
@@ -112,7 +112,7 @@ class _ClusterFile(Struct, frozen=True, omit_defaults=True):
     own_pki: bool = False
 
 
-def load_identity(data_dir: Path) -> Identity | None:
+def load_identity(data_dir: Path) -> NodeIdentity | None:
     """The identity of this data directory; None when it has neither founded nor joined a cluster.
 
     Warns of secret files that others can read and of a certificate that ends soon. Raises IdentityDamaged.
@@ -125,7 +125,7 @@ def load_identity(data_dir: Path) -> Identity | None:
         cluster = msgspec.json.decode(_read(directory / "cluster.json"), type=_ClusterFile)
         ca_cert, *also_trusted = _authorities_of(_read(directory / "ca.crt"))
         node_cert, *chain = _certificates_of(_read(directory / "node.crt"), "node.crt")
-        identity = Identity(
+        identity = NodeIdentity(
             node_id=cluster.node_id,
             cluster_id=cluster.cluster_id,
             ca_cert=ca_cert,
@@ -149,7 +149,7 @@ def load_identity(data_dir: Path) -> Identity | None:
     return identity
 
 
-def check_identity(identity: Identity) -> None:
+def check_identity(identity: NodeIdentity) -> None:
     """All parts belong together: key, certificate, name and authority. Raises ValueError (dates are not looked at)."""
     for ca_cert in (identity.ca_cert, *identity.also_trusted):
         _certificate_of(ca_cert, "ca.crt")
@@ -170,14 +170,14 @@ def check_identity(identity: Identity) -> None:
         raise ValueError(f"gossip.keys has a key that is not of {GOSSIP_KEY_BYTES} bytes")
 
 
-def found_cluster(
+def bootstrap_cluster(
     data_dir: Path,
     *,
     node_id: str,
     days: float = CERTIFICATE_DAYS,
-    certified: Callable[[Identity], Identity] | None = None,
+    certified: Callable[[NodeIdentity], NodeIdentity] | None = None,
     hosts: Sequence[str] = (),
-) -> Identity:
+) -> NodeIdentity:
     """This node is the first of a new cluster: new CA, cluster id, gossip key, own certificate for so many days.
 
     `certified` puts certificates of another PKI in their place; then nobody has a CA key here.
@@ -194,9 +194,9 @@ def found_cluster(
             )
         return existing
     cluster_id = uuid.uuid4().hex
-    authority = Authority.found(cluster_id)
+    authority = CertificateAuthority.create(cluster_id)
     key, csr = make_key_and_csr(node_id)
-    identity = Identity(
+    identity = NodeIdentity(
         node_id=node_id,
         cluster_id=cluster_id,
         ca_cert=authority.ca_cert,
@@ -215,14 +215,14 @@ def found_cluster(
     return identity
 
 
-def store_identity(data_dir: Path, identity: Identity) -> None:
+def store_identity(data_dir: Path, identity: NodeIdentity) -> None:
     """Durable when it returns; replaces an earlier one and keeps a CA key that is held. Raises ValueError, OSError."""
     _finish_replacement(data_dir)
     held = data_dir / "security" / "ca.key"
     keys = split_keys(_read(held)) if held.exists() else []
     authorities = (identity.ca_cert, *identity.also_trusted)
-    kept = [key for key in keys if any(_belong_together(ca_cert, key) for ca_cert in authorities)]
-    _store(data_dir, identity, ca_key=b"".join(kept) or None)
+    trusted_keys = [key for key in keys if any(_belong_together(ca_cert, key) for ca_cert in authorities)]
+    _store(data_dir, identity, ca_key=b"".join(trusted_keys) or None)
 
 
 def store_ca_key(data_dir: Path, pem: bytes) -> None:
@@ -231,7 +231,7 @@ def store_ca_key(data_dir: Path, pem: bytes) -> None:
     directory = data_dir / "security"
     authorities = _authorities_of(_read(directory / "ca.crt"))
     if not any(_belong_together(ca_cert, pem) for ca_cert in authorities):
-        Authority.from_pem(authorities[0], pem)  # says what is wrong with it
+        CertificateAuthority.from_pem(authorities[0], pem)  # says what is wrong with it
     held = _read(directory / "ca.key") if (directory / "ca.key").exists() else b""
     if pem in split_keys(held):
         return
@@ -254,7 +254,7 @@ def load_ca_key(data_dir: Path, ca_cert: bytes | None = None) -> bytes | None:
         authorities = _authorities_of(_read(directory / "ca.crt"))
         for key in keys:
             if not any(_belong_together(each, key) for each in authorities):
-                Authority.from_pem(authorities[0], key)
+                CertificateAuthority.from_pem(authorities[0], key)
         if not keys:
             raise ValueError("it holds no key")
     except (ValueError, OSError, AuthorityInvalid) as error:
@@ -268,7 +268,7 @@ def load_ca_key(data_dir: Path, ca_cert: bytes | None = None) -> bytes | None:
 
 def _belong_together(ca_cert: bytes, key: bytes) -> bool:
     try:
-        Authority.from_pem(ca_cert, key)
+        CertificateAuthority.from_pem(ca_cert, key)
     except AuthorityInvalid:
         return False
     return True
@@ -302,7 +302,7 @@ def forget_pending_keys(data_dir: Path) -> None:
     shutil.rmtree(data_dir / "security.joining", ignore_errors=True)
 
 
-def _store(data_dir: Path, identity: Identity, *, ca_key: bytes | None) -> None:
+def _store(data_dir: Path, identity: NodeIdentity, *, ca_key: bytes | None) -> None:
     check_identity(identity)
     fresh, final, old = (data_dir / name for name in ("security.new", "security", "security.old"))
     if fresh.exists():  # of a start that was killed: never used
@@ -382,7 +382,7 @@ def _warn_of_open_files(directory: Path) -> None:
             )
 
 
-def _warn_of_expiry(identity: Identity) -> None:
+def _warn_of_expiry(identity: NodeIdentity) -> None:
     certificate, now = read_certificate(identity.node_cert), datetime.now(UTC)
     if is_overdue(certificate, now):
         log.warning(

@@ -30,9 +30,8 @@ from gossip.errors import SettingsInvalid
 from gossip.seeds import parse_seed, retry_delay_s
 from node.errors import ThaiyyalError
 from node.identity.authority import PEM_BYTES_MAX, fingerprint
-from node.identity.contexts import explain_tls_error, joining_context, speaks_no_tls
 from node.identity.identity import (
-    Identity,
+    NodeIdentity,
     check_identity,
     forget_pending_keys,
     load_identity,
@@ -40,30 +39,31 @@ from node.identity.identity import (
     store_identity,
 )
 from node.identity.join_messages import (
-    ANSWER_BYTES_MAX,
     CA_PATH,
     JOIN_PATH,
+    RESPONSE_BYTES_MAX,
     WITNESS_PROTOCOL,
     WITNESS_TOO_EARLY,
-    JoinAnswer,
     JoinCall,
     JoinProblem,
     JoinRequest,
+    JoinResponse,
 )
 from node.identity.join_server import is_loopback
 from node.identity.join_tokens import JoinToken
-from thaiyyal.credentials import local_access
+from node.identity.tls_contexts import explain_tls_error, joining_context, speaks_no_tls
+from thaiyyal._transport.credentials import find_local_access
 
 log = logging.getLogger(__name__)
 
-__all__ = ["ADVICE_S", "JoinRefused", "JoinRequest", "Joined", "join_cluster"]
+__all__ = ["ADVICE_S", "JoinRefused", "JoinRequest", "JoinResult", "join_cluster"]
 
 ADVICE_S: Final = 8.0
 """A node that has not joined, or is not ready, for so long says why. A leader is mostly there within one second."""
 CLUSTER_PORT: Final = 7411
 ADDRESSES_MAX: Final = 64
 _STATUS_BYTES_MAX: Final = 4 << 20
-_PLACE: Final = re.compile(r"[\w.:\[\]-]{1,253}:\d{1,5}", re.ASCII)
+_HOST_PORT: Final = re.compile(r"[\w.:\[\]-]{1,253}:\d{1,5}", re.ASCII)
 _CALL_TIMEOUT_S: Final = (
     25.0  # longer than the server takes (JOIN_TIMEOUT_S): its answer says more than our silence
 )
@@ -112,10 +112,10 @@ class JoinRefused(ThaiyyalError):
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class JoinResult:
     """The identity is stored; `members` are (id, cluster address) as the cluster knew them."""
 
-    identity: Identity
+    identity: NodeIdentity
     members: tuple[tuple[str, str], ...]
 
 
@@ -149,8 +149,8 @@ async def join_cluster(
     timeout_s: float = 30.0,
     default_port: int = CLUSTER_PORT,
     rng: random.Random | None = None,
-    certified: Callable[[Identity], Identity] | None = None,
-) -> Joined:
+    certified: Callable[[NodeIdentity], NodeIdentity] | None = None,
+) -> JoinResult:
     """Join through any of `addresses` (HOST or HOST:PORT) and store the identity. Raises JoinRefused.
 
     What may pass (nobody answers, no leader, too many joins) is tried again until `timeout_s`; what the cluster refuses
@@ -158,8 +158,8 @@ async def join_cluster(
     `certified` puts certificates of the operator's own PKI into the identity.
     """
     loop = asyncio.get_running_loop()
-    began, is_told = loop.time(), False
-    deadline = began + timeout_s
+    started_at, has_warned = loop.time(), False
+    deadline = started_at + timeout_s
     rng = rng or random.Random()  # noqa: S311 - of delays
     targets = _targets(addresses, default_port, insecure=insecure)
     if request.node_id != node_id:
@@ -179,15 +179,15 @@ async def join_cluster(
         for target in targets:
             try:
                 async with asyncio.timeout_at(deadline):
-                    answer = await _ask(target, token, call, insecure=insecure)
+                    response = await _try_address(target, token, call, insecure=insecure)
             except _TryAgain as failure:
                 failures[target] = failure
             except TimeoutError:  # our time is up: what an address said before tells more
                 failures.setdefault(target, _TryAgain("unreachable", "it gives no answer"))
             else:
-                return await _keep(
+                return await _store_response(
                     data_dir,
-                    answer,
+                    response,
                     target=target,
                     token=token,
                     node_id=node_id,
@@ -196,12 +196,12 @@ async def join_cluster(
                 )
         wait_s = max([retry_delay_s(attempt, rng), *(f.wait_s or 0.0 for f in failures.values())])
         if all(f.is_final for f in failures.values()) or loop.time() + wait_s >= deadline:
-            raise _given_up(failures, timeout_s)
-        if not is_told and loop.time() + wait_s - began >= ADVICE_S:
-            is_told = True
+            raise _final_error(failures, timeout_s)
+        if not has_warned and loop.time() + wait_s - started_at >= ADVICE_S:
+            has_warned = True
             log.warning(
                 "this node has not joined yet, and goes on trying: %s",
-                _tried(failures),
+                _describe_failures(failures),
                 extra={"event": "security.join_waits", "seconds_left": round(deadline - loop.time())},
             )
         log.log(
@@ -216,7 +216,7 @@ async def join_cluster(
         await asyncio.sleep(wait_s)
 
 
-async def _ask(target: str, token: JoinToken, call: JoinCall, *, insecure: bool) -> JoinAnswer:
+async def _try_address(target: str, token: JoinToken, call: JoinCall, *, insecure: bool) -> JoinResponse:
     """One try with one address. Raises _TryAgain; JoinRefused when the cluster has said no."""
     try:
         ca_cert = await _fetch_ca(target, token, insecure=insecure)
@@ -272,23 +272,23 @@ async def _not_a_cluster_port(target: str, *, insecure: bool) -> _TryAgain:
                 return _TryAgain("tls", text, is_final=True)
     except (aiohttp.ClientError, OSError, TimeoutError, _TryAgain):
         pass  # whatever it is, it is no cluster port
-    told = await _ask_api(target, plain=True)
-    if told is None:
-        told = await _ask_api(target, plain=False)
-    if told is not None:
+    reported = await _probe_api(target, plain=True)
+    if reported is None:
+        reported = await _probe_api(target, plain=False)
+    if reported is not None:
         text = "it is the API of a node, and --join wants its cluster port"
-        place = told or f"{target.rpartition(':')[0]}:{CLUSTER_PORT}"
+        place = reported or f"{target.rpartition(':')[0]}:{CLUSTER_PORT}"
         text += f": --join {place}"
-        if not told:
+        if not reported:
             text += ", unless that node has another one (`thaiyyal-node members` shows it as ADDRESS)"
     return _TryAgain("not_a_node", text, is_final=True, place=place)
 
 
-async def _ask_api(target: str, *, plain: bool) -> str | None:
+async def _probe_api(target: str, *, plain: bool) -> str | None:
     """None when it is no API of a node; else the cluster port that it tells, "" for one that wants a login first.
 
     Nodes that this user runs on this machine are logged in to, as by every command."""
-    access = local_access(f"http://{target}") if plain else None
+    access = find_local_access(f"http://{target}") if plain else None
     headers = {}
     if access is not None and access.url.startswith("http://"):
         headers["Authorization"] = f"Bearer {access.token}"
@@ -307,10 +307,10 @@ async def _ask_api(target: str, *, plain: bool) -> str | None:
     if response.status != 200 or not isinstance(status, dict) or "node_id" not in status:
         return None
     cluster = status.get("cluster")
-    return cluster if isinstance(cluster, str) and _PLACE.fullmatch(cluster) else ""
+    return cluster if isinstance(cluster, str) and _HOST_PORT.fullmatch(cluster) else ""
 
 
-async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) -> JoinAnswer:
+async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) -> JoinResponse:
     async with (
         _session(None if insecure else joining_context(ca_cert), _CALL_TIMEOUT_S) as session,
         session.post(
@@ -320,11 +320,11 @@ async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) 
             allow_redirects=False,
         ) as response,
     ):
-        body = await _read(response, ANSWER_BYTES_MAX)
+        body = await _read(response, RESPONSE_BYTES_MAX)
         status, retry_after = response.status, response.headers.get("Retry-After", "")
     try:
         if status == 200:
-            return msgspec.msgpack.decode(body, type=JoinAnswer)
+            return msgspec.msgpack.decode(body, type=JoinResponse)
         problem = msgspec.msgpack.decode(body, type=JoinProblem)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise _TryAgain("answer_unreadable", f"its answer ({status}) cannot be read") from error
@@ -340,29 +340,29 @@ async def _call(target: str, ca_cert: bytes, call: JoinCall, *, insecure: bool) 
     raise JoinRefused(message, reason=problem.code)
 
 
-async def _keep(
+async def _store_response(
     data_dir: Path,
-    answer: JoinAnswer,
+    response: JoinResponse,
     *,
     target: str,
     token: JoinToken,
     node_id: str,
     key: bytes,
-    certified: Callable[[Identity], Identity] | None,
-) -> Joined:
-    if bool(answer.node_cert) == (certified is not None):
+    certified: Callable[[NodeIdentity], NodeIdentity] | None,
+) -> JoinResult:
+    if bool(response.node_cert) == (certified is not None):
         raise JoinRefused(_OWN_PKI if certified is None else _NO_OWN_PKI, reason="own_pki")
-    identity = Identity(
+    identity = NodeIdentity(
         node_id=node_id,
-        cluster_id=answer.cluster_id,
-        ca_cert=answer.ca_cert,
-        node_cert=answer.node_cert,
+        cluster_id=response.cluster_id,
+        ca_cert=response.ca_cert,
+        node_cert=response.node_cert,
         node_key=key,
-        gossip_keys=tuple(answer.gossip_keys),
-        also_trusted=tuple(answer.also_trusted),
+        gossip_keys=tuple(response.gossip_keys),
+        also_trusted=tuple(response.also_trusted),
     )
     try:
-        if not hmac.compare_digest(fingerprint(answer.ca_cert), token.ca_fingerprint):
+        if not hmac.compare_digest(fingerprint(response.ca_cert), token.ca_fingerprint):
             raise ValueError("the CA certificate is another one than the token's")
         if certified is not None:
             identity = certified(identity)
@@ -382,10 +382,10 @@ async def _keep(
             "cluster_id": identity.cluster_id,
             "node_id": node_id,
             "through": target,
-            "members": len(answer.members),
+            "members": len(response.members),
         },
     )
-    return Joined(identity, tuple(answer.members))
+    return JoinResult(identity, tuple(response.members))
 
 
 def _targets(addresses: Sequence[str], default_port: int, *, insecure: bool) -> list[str]:
@@ -407,8 +407,8 @@ def _targets(addresses: Sequence[str], default_port: int, *, insecure: bool) -> 
     return list(dict.fromkeys(targets))
 
 
-def _given_up(failures: dict[str, _TryAgain], timeout_s: float) -> JoinRefused:
-    tried = _tried(failures)
+def _final_error(failures: dict[str, _TryAgain], timeout_s: float) -> JoinRefused:
+    tried = _describe_failures(failures)
     reasons = {failure.reason for failure in failures.values()}
     reason = reasons.pop() if len(reasons) == 1 else "no_address_works"
     place = next((failure.place for failure in failures.values() if failure.place), "")
@@ -423,7 +423,7 @@ def _given_up(failures: dict[str, _TryAgain], timeout_s: float) -> JoinRefused:
     )
 
 
-def _tried(failures: dict[str, _TryAgain]) -> str:
+def _describe_failures(failures: dict[str, _TryAgain]) -> str:
     """With a full stop."""
     tried = "; ".join(f"{target}: {failure}" for target, failure in failures.items())
     return tried if tried.endswith((".", "?")) else f"{tried}."

@@ -14,7 +14,7 @@ from msgspec import Struct
 CA_PATH: Final = "/cluster/ca"
 JOIN_PATH: Final = "/cluster/join"
 CALL_BYTES_MAX: Final = 64 * 1024  # a request for a certificate and a member's few fields
-ANSWER_BYTES_MAX: Final = 1024 * 1024
+RESPONSE_BYTES_MAX: Final = 1024 * 1024
 MEMBERS_MAX: Final = 1000  # addresses in an answer: the rest is learnt by gossip
 PROTOCOL: Final = 1  # the version that voters and workers speak
 WITNESS_PROTOCOL: Final = 2
@@ -53,7 +53,7 @@ class JoinCall(Struct, frozen=True, kw_only=True):
         return f"JoinCall(request={self.request!r})"
 
 
-class JoinAnswer(Struct, frozen=True, kw_only=True):
+class JoinResponse(Struct, frozen=True, kw_only=True):
     """The repr is without the keys."""
 
     node_cert: bytes  # PEM

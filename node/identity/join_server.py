@@ -31,16 +31,16 @@ from node.errors import (
     Unavailable,
 )
 from node.identity.authority import check_node_id, key_hash
-from node.identity.identity import Identity
+from node.identity.identity import NodeIdentity
 from node.identity.join_messages import (
     CALL_BYTES_MAX,
     MEMBERS_MAX,
     WITNESS_PROTOCOL,
     JoinAdmission,
-    JoinAnswer,
     JoinCall,
     JoinProblem,
     JoinRequest,
+    JoinResponse,
 )
 from node.identity.join_tokens import secret_hash
 from node.sites import check_site
@@ -58,7 +58,7 @@ _QUEUES_MAX: Final = 256
 _LABELS_MAX: Final = 64
 
 
-class AttemptLimit:
+class JoinRateLimiter:
     """Join attempts that each address may still make: `per_s`, saved up for one second. Pure; time is an argument.
 
     The owner of the counters. `addresses_max` are remembered, the one heard longest ago is dropped: that address may
@@ -80,20 +80,20 @@ class AttemptLimit:
         self._set(address, left - 1.0, now)
         return 0.0
 
-    def give_back(self, address: str, now: float) -> None:
+    def refund(self, address: str, now: float) -> None:
         """The attempt was a good one."""
-        self._set(address, min(self._most, self._left(address, now) + 1.0), now)
+        self._set(address, min(self._capacity, self._left(address, now) + 1.0), now)
 
     def __len__(self) -> int:
         return len(self._buckets)
 
     @property
-    def _most(self) -> float:
+    def _capacity(self) -> float:
         return max(1.0, self._per_s)
 
     def _left(self, address: str, now: float) -> float:
-        left, since = self._buckets.get(address, (self._most, now))
-        return min(self._most, left + (now - since) * self._per_s)
+        left, since = self._buckets.get(address, (self._capacity, now))
+        return min(self._capacity, left + (now - since) * self._per_s)
 
     def _set(self, address: str, left: float, now: float) -> None:
         self._buckets[address] = (left, now)
@@ -107,7 +107,7 @@ class JoinServer:
 
     def __init__(
         self,
-        identity: Callable[[], Identity],
+        identity: Callable[[], NodeIdentity],
         admit: Admit,
         sign: Sign,
         members: Members,
@@ -123,9 +123,9 @@ class JoinServer:
         self._admit = admit
         self._sign = sign
         self._members = members
-        self._limit = AttemptLimit(attempts_per_s)
+        self._limit = JoinRateLimiter(attempts_per_s)
         self._joins_max = joins_max
-        self.on_refused: Callable[[str, str], None] = _nobody_asks
+        self.on_refused: Callable[[str, str], None] = _ignore_refusal
         """Called with the address and the code of each refusal that is for good: the audit log has them."""
         self._joins = 0
         self._protocol = protocol
@@ -144,18 +144,18 @@ class JoinServer:
             return self._refusal(error, address)
         try:
             async with asyncio.timeout(JOIN_TIMEOUT_S):
-                answer = await self._join(request)
+                response = await self._join(request)
         except ThaiyyalError as error:
-            if _may_pass(error):
-                self._limit.give_back(address, loop.time())
+            if _is_transient(error):
+                self._limit.refund(address, loop.time())
             return self._refusal(error, address)
         except TimeoutError:
             return self._refusal(
                 Unavailable(f"the join was not decided within {JOIN_TIMEOUT_S:g} s; it may be repeated"),
                 address,
             )
-        self._limit.give_back(address, loop.time())
-        return web.Response(body=msgspec.msgpack.encode(answer), content_type="application/msgpack")
+        self._limit.refund(address, loop.time())
+        return web.Response(body=msgspec.msgpack.encode(response), content_type="application/msgpack")
 
     def _check_transport(self, request: web.Request, address: str) -> None:
         """Without TLS (--insecure) secrets stay on this machine."""
@@ -175,7 +175,7 @@ class JoinServer:
                 retry_after_s=wait_s,
             )
 
-    async def _join(self, request: web.Request) -> JoinAnswer:
+    async def _join(self, request: web.Request) -> JoinResponse:
         self._joins += 1
         try:
             call = _decode(await _read_body(request))
@@ -195,7 +195,7 @@ class JoinServer:
             },
         )
         identity = self._identity()
-        return JoinAnswer(
+        return JoinResponse(
             node_cert=certificate,
             ca_cert=identity.ca_cert,
             gossip_keys=list(identity.gossip_keys),
@@ -257,12 +257,12 @@ class JoinServer:
                 "reason": error.message,
             },
         )
-        if not _may_pass(error):
+        if not _is_transient(error):
             self.on_refused(address, code)
         problem = JoinProblem(
             code=code,
             message=error.message,
-            again=_may_pass(error),
+            again=_is_transient(error),
         )
         headers = {}
         if isinstance(error, Overloaded):
@@ -276,11 +276,11 @@ class JoinServer:
         )
 
 
-def _nobody_asks(address: str, code: str) -> None:
+def _ignore_refusal(address: str, code: str) -> None:
     """There is no audit log yet."""
 
 
-def _may_pass(error: ThaiyyalError) -> bool:
+def _is_transient(error: ThaiyyalError) -> bool:
     """The same call may succeed a moment later."""
     return isinstance(error, NotLeader | Unavailable | Overloaded | OutcomeUnknown)
 

@@ -53,8 +53,8 @@ class MasterKeys:
 
     def wrap(self, name: str, secret: bytes, nonce: bytes) -> bytes:
         """Sealed under the current key, for this name alone; `nonce`: 12 random bytes."""
-        sealed = AESGCM(self._keys[self.current]).encrypt(nonce, secret, name.encode())
-        return self.current + nonce + sealed
+        ciphertext = AESGCM(self._keys[self.current]).encrypt(nonce, secret, name.encode())
+        return self.current + nonce + ciphertext
 
     def unwrap(self, name: str, wrapped: bytes) -> bytes:
         """Raises MasterKeyInvalid."""
@@ -152,8 +152,8 @@ def _text_of_command(command: str) -> str:
     except OSError as error:
         raise MasterKeyInvalid(f"--master-key-command cannot be run: {error.strerror}") from None
     if done.returncode:
-        said = done.stderr.decode("utf-8", "replace").strip()[-300:]
-        raise MasterKeyInvalid(f"--master-key-command ended with status {done.returncode}: {said}")
+        stderr = done.stderr.decode("utf-8", "replace").strip()[-300:]
+        raise MasterKeyInvalid(f"--master-key-command ended with status {done.returncode}: {stderr}")
     return _decoded(done.stdout[:TEXT_BYTES_MAX])
 
 

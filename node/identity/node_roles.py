@@ -130,7 +130,7 @@ def may_send(role: NodeRole | None, what: str) -> bool:
     return role is None or (rule is not None and role in MAY_SEND[rule])
 
 
-def refusal(node_id: str, what: str, role: NodeRole | None) -> RequestInvalid:
+def role_forbidden_error(node_id: str, what: str, role: NodeRole | None) -> RequestInvalid:
     """What a node is told that asked for what it may not."""
     text = f"node {node_id} does not answer {what[:100]} to a {role}; ask a node that may vote"
     return RequestInvalid(f"{text} (`thaiyyal-node members` shows them)", code="role_forbidden", status=403)

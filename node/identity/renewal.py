@@ -11,27 +11,27 @@ from typing import Final
 
 from cryptography import x509
 
-from node.identity.authority import SLACK
+from node.identity.authority import BACKDATE
 
 USED_PART: Final = 2 / 3
 WARNING_PART: Final = 1 / 6
 """Of a life: a certificate that has no more left should have been renewed long ago."""
 
 
-def life(certificate: x509.Certificate) -> timedelta:
+def certificate_lifetime(certificate: x509.Certificate) -> timedelta:
     """From its making to its end; it begins a little earlier, for clocks that are behind."""
-    made_at = certificate.not_valid_before_utc + SLACK
+    made_at = certificate.not_valid_before_utc + BACKDATE
     return max(certificate.not_valid_after_utc - made_at, timedelta(0))
 
 
 def renewal_at(certificate: x509.Certificate) -> datetime:
     """From this moment on it should be replaced."""
-    return certificate.not_valid_after_utc - life(certificate) * (1 - USED_PART)
+    return certificate.not_valid_after_utc - certificate_lifetime(certificate) * (1 - USED_PART)
 
 
 def is_overdue(certificate: x509.Certificate, now: datetime) -> bool:
     """Does it end soon although renewals have been tried for long?"""
-    return now >= certificate.not_valid_after_utc - life(certificate) * WARNING_PART
+    return now >= certificate.not_valid_after_utc - certificate_lifetime(certificate) * WARNING_PART
 
 
 def retry_s(certificate: x509.Certificate, now: datetime, chance: float) -> float:

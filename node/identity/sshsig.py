@@ -40,11 +40,11 @@ _DAMAGED: Final = "it is cut off or damaged"
 _Checker = ed25519.Ed25519PublicKey | ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
 
-class Unusable(ValueError):
+class SshFormatError(ValueError):
     """This is no key, or no signature, that counts here. The text says why."""
 
 
-class PublicKey(NamedTuple):
+class SshPublicKey(NamedTuple):
     """`blob`: as SSH sends it. `application`: of a security key, which signs this too."""
 
     type: str
@@ -53,10 +53,10 @@ class PublicKey(NamedTuple):
     application: bytes | None
 
 
-class Signature(NamedTuple):
+class SshSignature(NamedTuple):
     """One that is well formed; `fits` tells whether it is true. `touch`: flags and counter of a security key."""
 
-    key: PublicKey
+    key: SshPublicKey
     namespace: bytes
     reserved: bytes
     hash_name: str
@@ -64,7 +64,7 @@ class Signature(NamedTuple):
     value: bytes
     touch: bytes
 
-    def fits(self, content: bytes) -> bool:
+    def is_valid_for(self, content: bytes) -> bool:
         """Has its key signed these very bytes, for its namespace?"""
         digest = hashlib.new(self.hash_name, content).digest()
         fields = (self.namespace, self.reserved, self.hash_name.encode(), digest)
@@ -92,48 +92,50 @@ def fingerprint(blob: bytes) -> str:
     return "SHA256:" + base64.b64encode(hashlib.sha256(blob).digest()).decode().rstrip("=")
 
 
-def read_key(text: str) -> tuple[PublicKey, str]:
+def read_key(text: str) -> tuple[SshPublicKey, str]:
     """The one key of a `.pub` file, or of one that PuTTYgen has saved, and its comment. Raises Unusable."""
-    text = _plain(text, "the file beside it that ends with .pub")
+    text = _normalize(text, "the file beside it that ends with .pub")
     found = [_in_block(block) for block in _KEY_BLOCK.findall(text)]
     for line in _KEY_BLOCK.sub("", text).split("\n"):
         match = None if line.lstrip().startswith("#") else _KEY_LINE.search(line)
         if match is None:
             continue
         if line[: match.start()].strip():
-            raise Unusable(
+            raise SshFormatError(
                 "something stands before the key; names and options of authorized_keys or allowed_signers would "
                 "not count here, so give the key alone, as its .pub file has it"
             )
         found.append((match[1], match[2], match[3]))
     if len(found) > 1:
-        raise Unusable(f"there are {len(found)} keys: add them one by one")
+        raise SshFormatError(f"there are {len(found)} keys: add them one by one")
     if not found:
-        raise Unusable(
+        raise SshFormatError(
             "this is no public key of SSH, a line as `ssh-ed25519 AAAA…`; "
             "`ssh-keygen -i -m PKCS8 -f FILE` makes one of a key in PEM"
         )
-    said, encoded, comment = found[0]
+    declared_type, encoded, comment = found[0]
     key = _key_of(_decoded(encoded))
-    if said not in ("", key.type):
-        raise Unusable(f"its line says another type than {key.type}, which it is")
+    if declared_type not in ("", key.type):
+        raise SshFormatError(f"its line says another type than {key.type}, which it is")
     return key, "".join(filter(str.isprintable, " ".join(comment.split())))[:COMMENT_CHARS_MAX]
 
 
-def read_signatures(text: str) -> list[Signature]:
+def read_signatures(text: str) -> list[SshSignature]:
     """Those of a `.sig` file, or of several that were joined. Raises Unusable."""
-    text = _plain(text, "the file that `ssh-keygen -Y sign` has written, which ends with .sig")
-    blocks, begun = _SIGNATURE_BLOCK.findall(text), text.count("BEGIN SSH SIGNATURE")
-    if not begun:
-        raise Unusable("this is no signature of SSH, which begins with -----BEGIN SSH SIGNATURE-----")
-    if len(blocks) != begun:
-        raise Unusable(_DAMAGED)
+    text = _normalize(text, "the file that `ssh-keygen -Y sign` has written, which ends with .sig")
+    blocks, header_count = _SIGNATURE_BLOCK.findall(text), text.count("BEGIN SSH SIGNATURE")
+    if not header_count:
+        raise SshFormatError("this is no signature of SSH, which begins with -----BEGIN SSH SIGNATURE-----")
+    if len(blocks) != header_count:
+        raise SshFormatError(_DAMAGED)
     return [_signature_of(_decoded(block)) for block in blocks]
 
 
-def _plain(text: str, instead: str) -> str:
+def _normalize(text: str, instead: str) -> str:
     if _PRIVATE.search(text):
-        raise Unusable(f"this is a private key, and it was sent over the network: replace it. Give {instead}")
+        raise SshFormatError(
+            f"this is a private key, and it was sent over the network: replace it. Give {instead}"
+        )
     return re.sub(r"\r\n?", "\n", text.replace("\ufeff", ""))
 
 
@@ -147,7 +149,7 @@ def _decoded(text: str) -> bytes:
     try:
         return base64.b64decode("".join(text.split()), validate=True)
     except ValueError:
-        raise Unusable(_DAMAGED) from None
+        raise SshFormatError(_DAMAGED) from None
 
 
 class _Reader:
@@ -158,7 +160,7 @@ class _Reader:
 
     def take(self, count: int) -> bytes:
         if count > len(self._left):
-            raise Unusable(_DAMAGED)
+            raise SshFormatError(_DAMAGED)
         taken, self._left = self._left[:count], self._left[count:]
         return taken
 
@@ -173,31 +175,31 @@ class _Reader:
         digits = self.string()
         number = int.from_bytes(digits, signed=True)
         if number <= 0 or len(digits) != number.bit_length() // 8 + 1:
-            raise Unusable(_DAMAGED)
+            raise SshFormatError(_DAMAGED)
         return number
 
     def end(self) -> None:
         if self._left:
-            raise Unusable(_DAMAGED)
+            raise SshFormatError(_DAMAGED)
 
 
-def _key_of(blob: bytes) -> PublicKey:
+def _key_of(blob: bytes) -> SshPublicKey:
     reader = _Reader(blob)
     kind = reader.name()
     if "-cert-" in kind:
-        raise Unusable("its key is a certificate, and no authority is trusted here: use the key itself")
+        raise SshFormatError("its key is a certificate, and no authority is trusted here: use the key itself")
     if kind not in (_RSA, *_EDWARDS, *_CURVES):
         what = "a DSA key, which is too weak" if kind == "ssh-dss" else "of a type that is not known"
-        raise Unusable(f"its key is {what}: make one with `ssh-keygen -t ed25519`")
+        raise SshFormatError(f"its key is {what}: make one with `ssh-keygen -t ed25519`")
     try:
         checker = _checker_of(kind, reader)
-    except Unusable:
+    except SshFormatError:
         raise
     except ValueError:
-        raise Unusable(_DAMAGED) from None
+        raise SshFormatError(_DAMAGED) from None
     application = reader.string() if kind.startswith("sk-") else None
     reader.end()
-    return PublicKey(kind, blob, checker, application)
+    return SshPublicKey(kind, blob, checker, application)
 
 
 def _checker_of(kind: str, reader: _Reader) -> _Checker:
@@ -206,25 +208,25 @@ def _checker_of(kind: str, reader: _Reader) -> _Checker:
     if kind in _CURVES:
         curve, point = _CURVES[kind][0], (reader.name(), reader.string())
         if point[0] != f"nistp{curve.key_size}" or point[1][:1] != b"\x04":
-            raise Unusable(_DAMAGED)
+            raise SshFormatError(_DAMAGED)
         return ec.EllipticCurvePublicKey.from_encoded_point(curve, point[1])
     exponent, modulus = reader.number(), reader.number()
     if not RSA_BITS_MIN <= modulus.bit_length() <= RSA_BITS_MAX:
-        raise Unusable(
+        raise SshFormatError(
             f"its RSA key has {modulus.bit_length()} bits, and {RSA_BITS_MIN} to {RSA_BITS_MAX} count: "
             "make one with `ssh-keygen -t ed25519`"
         )
     if exponent.bit_length() > 64:
-        raise Unusable(_DAMAGED)
+        raise SshFormatError(_DAMAGED)
     return rsa.RSAPublicNumbers(exponent, modulus).public_key()
 
 
-def _signature_of(blob: bytes) -> Signature:
+def _signature_of(blob: bytes) -> SshSignature:
     reader = _Reader(blob)
     if reader.take(len(_MAGIC)) != _MAGIC:
-        raise Unusable(_DAMAGED)
+        raise SshFormatError(_DAMAGED)
     if int.from_bytes(reader.take(4)) != 1:
-        raise Unusable("it has another version of the format than 1")
+        raise SshFormatError("it has another version of the format than 1")
     key, namespace, reserved, hash_name = (
         _key_of(reader.string()),
         reader.string(),
@@ -234,18 +236,18 @@ def _signature_of(blob: bytes) -> Signature:
     inner = _Reader(reader.string())
     reader.end()
     if hash_name not in ("sha256", "sha512"):
-        raise Unusable("it is made with another hash than sha256 or sha512")
+        raise SshFormatError("it is made with another hash than sha256 or sha512")
     algorithm, value = inner.name(), inner.string()
     if algorithm == key.type == _RSA:
-        raise Unusable(
+        raise SshFormatError(
             "it is made with SHA-1, which is broken: sign with OpenSSH 8.1 or newer, and its agent"
         )
     if algorithm not in (_RSA_HASHES if key.type == _RSA else (key.type,)):
-        raise Unusable(f"its algorithm is none of a key of the type {key.type}")
+        raise SshFormatError(f"its algorithm is none of a key of the type {key.type}")
     touch = inner.take(5) if key.application is not None else b""
     inner.end()
     if key.type in _CURVES:
         pair = _Reader(value)
         value = encode_dss_signature(pair.number(), pair.number())
         pair.end()
-    return Signature(key, namespace, reserved, hash_name, algorithm, value, touch)
+    return SshSignature(key, namespace, reserved, hash_name, algorithm, value, touch)

@@ -12,21 +12,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.process.start_command import TOKEN, StartCommand
+from node.process.start_command import TOKEN_PLACEHOLDER, StartCommand
 from node.sites import MAY_BE_CUT_OFF
 
-_SHOWN: Final = 5
-_PLACE: Final = "HOST:7411"
+_LISTED_MAX: Final = 5
+_ADDRESS_PLACEHOLDER: Final = "HOST:7411"
 _NEW_TOKEN: Final = frozenset({"token_unknown", "token_expired", "token_used", "token_role", "wrong_cluster"})
 _NEW_DIRECTORY: Final = frozenset({"member_exists", "member_removed"})
-_OTHER_PLACE: Final = frozenset({"unreachable", "not_a_node", "address_invalid", "no_address_works"})
+_OTHER_ADDRESS: Final = frozenset({"unreachable", "not_a_node", "address_invalid", "no_address_works"})
 
 
-class Advice(NamedTuple):
+class StartupAdvice(NamedTuple):
     """`about` is one word: while it stays, it need not be said again. `commands` are to be typed in this order, as they
     are but for words in capitals."""
 
-    about: str
+    topic: str
     text: str
     commands: tuple[str, ...] = ()
     is_final: bool = False
@@ -36,7 +36,7 @@ class Advice(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class NotReadyState:
     """What a node that is not ready knows of itself and the others."""
 
     node_id: str
@@ -59,74 +59,83 @@ class Standing:
     is_spread: bool = False  # the cluster has several regions
 
 
-def advise(now: Standing) -> Advice:
+def advise(state: NotReadyState) -> StartupAdvice:
     """For a node that has not been ready for `ADVICE_S`."""
-    if now.removed:
-        return Advice(
+    if state.removed:
+        return StartupAdvice(
             "removed",
-            f"node {now.node_id} was removed from its cluster, and a removed node never comes back. To let this "
+            f"node {state.node_id} was removed from its cluster, and a removed node never comes back. To let this "
             "machine in again as a new node, make a token on a member, then move the data away and join here:",
-            _rejoin(now),
+            _rejoin(state),
             is_final=True,
         )
-    if now.foreign and now.alone:
-        return Advice(
+    if state.foreign and state.alone:
+        return StartupAdvice(
             "foreign",
-            f"wherever node {now.node_id} looks for its cluster there is another one ({_some(now.foreign)}): it was "
+            f"wherever node {state.node_id} looks for its cluster there is "
+            f"another one ({_format_list(state.foreign)}): it was "
             "recovered or restored meanwhile, or its CA was replaced without this node. If its own cluster is "
             "elsewhere, start it with --join HOST:PORT of a member there. To join what is here instead, make a token "
             "on a member, then move the data away and start here (what only this directory holds is not in that "
             "cluster):",
-            _rejoin(now),
+            _rejoin(state),
             is_final=True,
         )
-    if now.silent and len(now.silent) * 2 >= now.voters:
-        silent = _some(f"{node_id} at {address or '?'}" for node_id, address in sorted(now.silent.items()))
-        caution = f"{MAY_BE_CUT_OFF} " if now.is_spread else ""
-        return Advice(
+    if state.silent and len(state.silent) * 2 >= state.voters:
+        silent = _format_list(
+            f"{node_id} at {address or '?'}" for node_id, address in sorted(state.silent.items())
+        )
+        caution = f"{MAY_BE_CUT_OFF} " if state.is_spread else ""
+        return StartupAdvice(
             "voters",
-            f"{len(now.silent)} of {now.voters} voters do not answer, and without a majority nothing is accepted: "
+            f"{len(state.silent)} of {state.voters} voters do not answer, and without a majority nothing is accepted: "
             f"{silent}. {caution}Start them; this node goes on by itself then. Only if they are gone for good, stop "
             "what is left, and see what this node alone would keep:",
-            (now.command.other("recover", "--single", "--data-dir", str(now.data_dir)),),
+            (state.command.subcommand("recover", "--single", "--data-dir", str(state.data_dir)),),
         )
-    if now.alone:
-        last_word = f" (last word: {now.last_error})" if now.last_error else ""
-        return Advice(
+    if state.alone:
+        last_word = f" (last word: {state.last_error})" if state.last_error else ""
+        return StartupAdvice(
             "alone",
-            f"no other node answers at {_some(now.places)}{last_word}. This node goes on trying: start the others. If "
+            f"no other node answers at {_format_list(state.places)}{last_word}. "
+            "This node goes on trying: start the others. If "
             "they are elsewhere, stop this node and name the cluster port of one of them (`thaiyyal-node members` "
             "shows it as ADDRESS):",
-            (now.command.again(join=_PLACE, token=None),),  # a member needs none
+            (state.command.with_options(join=_ADDRESS_PLACEHOLDER, token=None),),  # a member needs none
         )
-    return Advice(
+    return StartupAdvice(
         "leader",
-        f"{now.reason}. Other nodes answer, and none of them leads: most voters are away, or do not reach each other. "
+        f"{state.reason}. Other nodes answer, and none of them leads: "
+        "most voters are away, or do not reach each other. "
         "See which, and start them:",
-        (now.command.other("members", *(("--node", now.api) if now.api else ())),),
+        (state.command.subcommand("members", *(("--node", state.api) if state.api else ())),),
     )
 
 
-def after_refusal(reason: str, *, place: str, data_dir: Path, command: StartCommand) -> tuple[str, ...]:
+def commands_after_join_refusal(
+    reason: str, *, place: str, data_dir: Path, command: StartCommand
+) -> tuple[str, ...]:
     """What to type when a first start with --join has ended; `reason` is a code of `JoinRefused`, `place` the cluster
     port that was found instead of what was asked for."""
-    make_token = command.other("token", "create")
+    make_token = command.subcommand("token", "create")
     if reason in _NEW_TOKEN:
-        return (make_token, command.again(token=TOKEN))
+        return (make_token, command.with_options(token=TOKEN_PLACEHOLDER))
     if reason in _NEW_DIRECTORY:
-        return (make_token, _move(data_dir, "old"), command.again(token=TOKEN))
-    if reason in _OTHER_PLACE:
-        return (command.again(join=place or _PLACE),)
+        return (make_token, _move(data_dir, "old"), command.with_options(token=TOKEN_PLACEHOLDER))
+    if reason in _OTHER_ADDRESS:
+        return (command.with_options(join=place or _ADDRESS_PLACEHOLDER),)
     return ()
 
 
-def _rejoin(now: Standing) -> tuple[str, ...]:
+def _rejoin(state: NotReadyState) -> tuple[str, ...]:
     """From a member that can never be one again to a new one, on the same machine."""
-    place = next(iter((*now.foreign, *now.refused_at, *now.places)), _PLACE)  # somebody answers there
+    address = next(
+        iter((*state.foreign, *state.refused_at, *state.places)), _ADDRESS_PLACEHOLDER
+    )  # somebody answers there
     return (
-        now.command.other("token", "create"),
-        _move(now.data_dir, now.node_id),
-        now.command.again(join=place, token=TOKEN),
+        state.command.subcommand("token", "create"),
+        _move(state.data_dir, state.node_id),
+        state.command.with_options(join=address, token=TOKEN_PLACEHOLDER),
     )
 
 
@@ -134,6 +143,6 @@ def _move(data_dir: Path, suffix: str) -> str:
     return shlex.join(("mv", str(data_dir), f"{data_dir}.{suffix}"))
 
 
-def _some(names: Iterable[str]) -> str:
+def _format_list(names: Iterable[str]) -> str:
     listed = list(names)
-    return ", ".join(listed[:_SHOWN]) + (" …" if len(listed) > _SHOWN else "")
+    return ", ".join(listed[:_LISTED_MAX]) + (" …" if len(listed) > _LISTED_MAX else "")

@@ -11,58 +11,62 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from node.api.authentication import SessionSource, TokenSource
-from node.api.holding import Holding
-from node.api.judging import Judging
+from node.api.auth.authentication import SessionSource, TokenSource
+from node.api.auth.policy_checks import PolicyChecker
+from node.api.change_requests.capture import ChangeRequestHandler
 from node.caller import Caller
-from node.cluster.arrivals import Arrivals
-from node.cluster.autopilot import AutopilotSettings
-from node.cluster.background import Around, Part
+from node.cluster.background import BackgroundService, NodeContext
 from node.cluster.control import ClusterControl
 from node.cluster.control_settings import ControlSettings
-from node.cluster.packages import Catalog
+from node.cluster.membership.autopilot import AutopilotSettings
+from node.cluster.package_cache import PackageCache
 from node.cluster.payloads.engine import PayloadEngine
-from node.cluster.payloads.opening import Opening
 from node.cluster.payloads.service import PayloadService
-from node.cluster.payloads.wire import LOOK
-from node.cluster.trusting import TrustParts
-from node.cluster.vault_keeper import VaultKeeper
+from node.cluster.payloads.value_crypto import ValueCrypto
+from node.cluster.payloads.wire import LOOKUP
+from node.cluster.pki.trust_manager import TrustManager
+from node.cluster.regions.start_counter import StartCounter
+from node.cluster.vault_manager import VaultManager
 from node.cluster.vault_rows import ROWS
 from node.coordinator.compiler import language_compiler
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.audit_records import CLUSTER, Reported
-from node.features import in_background, schema
+from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall
+from node.features import background_services, schema
 from node.identity.authority import fingerprint
+from node.identity.chain_signatures import signer_of
 from node.identity.join_messages import CA_PATH, JOIN_PATH
 from node.identity.join_server import JoinServer
 from node.identity.join_tokens import JoinToken
-from node.identity.seals import signer_of
-from node.process.api_place import ApiPlace
-from node.process.chosen import chosen
-from node.process.links import VERSION, Home, Links
-from node.process.nearby import Nearby
-from node.process.parts import Parts
-from node.process.runners import Runners
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.process.api_endpoint import ApiEndpoint
+from node.process.lifecycle import NodeLifecycle
+from node.process.network import VERSION, LocalNodeInfo, NodeNetwork
+from node.process.regional_reads import RegionalReadComponents
 from node.process.settings import NodeSettings
-from node.process.spans import tell_execution, tell_wait
+from node.process.settings_digest import non_default_settings
+from node.process.spans import record_execution_span, record_wait_span
 from node.process.voter import Voter
+from node.process.worker import NodeWorker
 from node.telemetry.tracing import Tracer
-from node.worker.deliveries import log_to_logger
-from node.worker.door import Door
-from node.worker.hosts.hosts import Hosts
+from node.worker.broker.access_broker import AccessBroker
+from node.worker.hosts.manager import HostManager
 from node.worker.messages import LogLine
-from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
+from node.worker.scheduling.output_buffer import log_to_logger
 
-TRACES_S: Final = 0.5
+TRACE_FLUSH_S: Final = 0.5
 """At a stop: for the last spans; a collector that is slow loses them."""
 
 
-class Assembly:
+class NodeAssembly:
     """Everything of one node but its API. `voter` is None on one that only works."""
 
     def __init__(
-        self, settings: NodeSettings, home: Home, user_types: Mapping[str, StepType], parts: Parts
+        self,
+        settings: NodeSettings,
+        local_node: LocalNodeInfo,
+        user_types: Mapping[str, StepType],
+        lifecycle: NodeLifecycle,
     ) -> None:
         """Raises sqlite3.Error, StoreDamaged, ApiTlsInvalid, TracingUnavailable."""
         self.settings = settings
@@ -76,37 +80,37 @@ class Assembly:
                 schema=schema(),
             )
             coordinator.may_lead = not cluster.site.is_witness
-            parts.push_async_callback(coordinator.close)
-        self.links = links = Links(settings, home, parts)
-        self.place = ApiPlace(settings, links.keeper)
-        parts.callback(self.place.credential.withdraw)
+            lifecycle.push_async_callback(coordinator.close)
+        self.links = links = NodeNetwork(settings, local_node, lifecycle)
+        self.api_endpoint = ApiEndpoint(settings, links.identity_manager)
+        lifecycle.callback(self.api_endpoint.credential.withdraw)
         calls, watch = links.calls, links.watch
         self.voter = Voter(coordinator, links) if coordinator is not None else None
         voters = self.voter.voters if self.voter is not None else frozenset
         witnesses = self.voter.witnesses if self.voter is not None else frozenset
-        self.nearby = Nearby(links, self.voter, parts, self.cluster_level)
+        self.regional_reads = RegionalReadComponents(links, self.voter, lifecycle, self.cluster_level)
         self.payloads = PayloadService(
             node_id=links.node_id,
             directory=directory / "payloads",
             calls=calls,
-            asker=links.asker,
+            leader_client=links.asker,
             coordinator=coordinator,
             voters=voters,
             runners=settings.worker.user,
         )
-        parts.push_async_callback(self.payloads.close)
-        self.vault = VaultKeeper(
+        lifecycle.push_async_callback(self.payloads.close)
+        self.vault = VaultManager(
             calls=calls,
-            asker=links.asker,
+            leader_client=links.asker,
             coordinator=coordinator,
             masters=settings.master_keys,
             encrypts=settings.encrypt_payloads,
             is_witness=cluster.site.is_witness,
         )
-        if (replica := self.nearby.replica) is not None:
+        if (replica := self.regional_reads.replica) is not None:
             replica.serve(ROWS, self.vault.rows_here)
-            replica.serve(LOOK, self.payloads.look_here)
-        self.opening = opening = Opening(self.vault, self.cluster_level)
+            replica.serve(LOOKUP, self.payloads.serve_lookup)
+        self.opening = opening = ValueCrypto(self.vault, self.cluster_level)
         self.engine = PayloadEngine(
             payloads=self.payloads,
             opening=opening,
@@ -118,26 +122,26 @@ class Assembly:
         )
         arrivals = None
         if self.voter is not None and cluster.site.region:
-            arrivals = self.engine.arrivals = Arrivals(links.node_id)
+            arrivals = self.engine.arrivals = StartCounter(links.node_id)
             self.voter.count_arrivals(arrivals)
-        self.catalog = Catalog(self.engine.ask, self.cluster_level)
-        self.door = Door(self.vault)
-        self.hosts = Hosts(settings.worker, self.door, self.vault)
-        self.background: dict[str, Part] = {}
+        self.catalog = PackageCache(self.engine.call_leader, self.cluster_level)
+        self.access_broker = AccessBroker(self.vault)
+        self.hosts = HostManager(settings.worker, self.access_broker, self.vault)
+        self.background: dict[str, BackgroundService] = {}
         """What features do in it, by their names."""
-        around = Around(
+        node_context = NodeContext(
             node_id=links.node_id,
             cluster_id=links.cluster_id,
-            keeper=links.keeper,
-            api_url=lambda: self.place.for_everybody(links.address),
+            identity_manager=links.identity_manager,
+            api_url=lambda: self.api_endpoint.public_url(links.address),
             names=settings.names,
             data_dir=directory,
-            ask=self.engine.ask,
+            call_leader=self.engine.call_leader,
             start=self.engine.start if arrivals is None else arrivals.uncounted(self.engine.start),
             calls=calls,
             watch=watch,
             distances=links.distances,
-            silence=links.silence,
+            simulated_partition=links.silence,
             control=lambda: self.control,
             coordinator=coordinator,
             voters=voters,
@@ -145,28 +149,35 @@ class Assembly:
             site=cluster.site,
             learners=self.voter.learners if self.voter is not None else frozenset,
             level=self.cluster_level,
-            door=self.door,
+            access_broker=self.access_broker,
             hosts=self.hosts,
             vault=self.vault,
             payloads=self.payloads,
             catalog=self.catalog,
             worker=settings.worker,
-            say=self._take_lines,
-            chosen=partial(chosen, settings),
-            tell=self.tell,
+            write_step_logs=self._take_lines,
+            changed_settings=partial(non_default_settings, settings),
+            report_audit_event=self.report_call,
             python_steps=user_types,
             background=self.background,
-            near=self.nearby.replica,
+            local_replica=self.regional_reads.replica,
         )
-        for name, kind in in_background():
-            self.background[name] = part = kind.of(around)
-            parts.push_async_callback(part.close)
-        self.tokens = next((part for part in self.background.values() if isinstance(part, TokenSource)), None)
+        for name, kind in background_services():
+            self.background[name] = service = kind.of(node_context)
+            lifecycle.push_async_callback(service.close)
+        self.tokens = next(
+            (service for service in self.background.values() if isinstance(service, TokenSource)), None
+        )
         self.sessions = next(
-            (part for part in self.background.values() if isinstance(part, SessionSource)), None
+            (service for service in self.background.values() if isinstance(service, SessionSource)), None
         )
-        self.judging = next((part for part in self.background.values() if isinstance(part, Judging)), None)
-        self.holding = next((part for part in self.background.values() if isinstance(part, Holding)), None)
+        self.judging = next(
+            (service for service in self.background.values() if isinstance(service, PolicyChecker)), None
+        )
+        self.holding = next(
+            (service for service in self.background.values() if isinstance(service, ChangeRequestHandler)),
+            None,
+        )
         self.tracer: Tracer | None = None
         if settings.tracing.endpoint:
             about = {
@@ -175,30 +186,30 @@ class Assembly:
                 "service.version": VERSION,
             }
             self.tracer = Tracer(settings.tracing, about)
-            parts.push_async_callback(self.tracer.close, TRACES_S)
+            lifecycle.push_async_callback(self.tracer.close, TRACE_FLUSH_S)
         if self.voter is not None:
-            parts.push_async_callback(self.voter.close)
-        self.runners = Runners(
+            lifecycle.push_async_callback(self.voter.close)
+        self.runners = NodeWorker(
             settings,
             links,
-            parts,
+            lifecycle,
             coordinator=coordinator,
             payloads=self.payloads,
             vault=self.vault,
-            door=self.door,
+            access_broker=self.access_broker,
             hosts=self.hosts,
             user_types=user_types,
-            api_url=lambda: self.place.for_everybody(links.address),
+            api_url=lambda: self.api_endpoint.public_url(links.address),
             tracer=self.tracer,
             on_lines=self._take_lines,
         )
-        self.nearby.go_by(self.runners.agent, speaks_tls=self.place.tls is not None)
-        self.trust = TrustParts(
-            keeper=links.keeper,
+        self.regional_reads.attach_agent(self.runners.agent, speaks_tls=self.api_endpoint.tls is not None)
+        self.trust = TrustManager(
+            identity_manager=links.identity_manager,
             mesh=links.mesh,
             calls=calls,
             watch=watch,
-            neighbours=links.neighbours,
+            discovery=links.neighbours,
             coordinator=coordinator,
             voters=voters,
             witnesses=witnesses,
@@ -206,7 +217,9 @@ class Assembly:
             own_pki=cluster.own_pki,
         )
         signing = self.trust.signing
-        joins = JoinServer(lambda: links.keeper.identity, signing.admit, signing.sign, links.addresses)
+        joins = JoinServer(
+            lambda: links.identity_manager.identity, signing.admit, signing.sign, links.addresses
+        )
         joins.on_refused = self._join_refused
         links.mesh.add_route("GET", CA_PATH, joins.handle_ca)
         links.mesh.add_route("POST", JOIN_PATH, joins.handle_join)
@@ -220,9 +233,9 @@ class Assembly:
             workers=self.voter.workers if self.voter is not None else None,
             gossip=links.neighbours,
             mesh=links.mesh,
-            rotation=self.trust.rotating,
+            rotation=self.trust.rotation,
             token_text=lambda secret: JoinToken(fingerprint(signing.ca_cert()), secret).text,
-            on_left=parts.left.set,
+            on_left=lifecycle.left.set,
             settings=ControlSettings(
                 autopilot=AutopilotSettings(
                     voters=cluster.voters,
@@ -235,28 +248,30 @@ class Assembly:
             arrivals=arrivals,
         )
         if coordinator is not None:
-            coordinator.signer = lambda: signer_of(links.keeper.identity)
-            coordinator.leader.reporting.input_hashes.secret = lambda: links.keeper.identity.gossip_keys[0]
-            coordinator.signalling.sealing = opening
+            coordinator.signer = lambda: signer_of(links.identity_manager.identity)
+            coordinator.leader.reports.input_hashes.secret = lambda: (
+                links.identity_manager.identity.gossip_keys[0]
+            )
+            coordinator.signals.encryption = opening
             if self.tracer is not None:
-                coordinator.on_traced_end = partial(tell_execution, self.tracer)
-                coordinator.leader.dispatching.on_handed_out = partial(tell_wait, self.tracer)
+                coordinator.on_traced_end = partial(record_execution_span, self.tracer)
+                coordinator.leader.dispatcher.on_dispatched = partial(record_wait_span, self.tracer)
 
     def cluster_level(self) -> int:
         """As far as this node has heard."""
-        told = self.runners.agent.cluster_level
-        return told if self.voter is None else max(told, self.voter.coordinator.cluster_level())
+        announced = self.runners.agent.cluster_level
+        return announced if self.voter is None else max(announced, self.voter.coordinator.cluster_level())
 
     def _take_lines(self, lines: list[LogLine]) -> None:
         log_to_logger(lines)
-        for part in self.background.values():
-            part.take(lines)
+        for service in self.background.values():
+            service.on_step_logs(lines)
 
-    def tell(self, call: Reported) -> None:
+    def report_call(self, call: ReportedCall) -> None:
         """Of a call that leaves no command in the log."""
-        for part in self.background.values():
-            part.tell(call)
+        for service in self.background.values():
+            service.on_audit_event(call)
 
     def _join_refused(self, address: str, code: str) -> None:
         stranger = Caller("a node without a valid token", CLUSTER, "", "join_token", address)
-        self.tell(Reported(stranger, "joinCluster", "", code))
+        self.report_call(ReportedCall(stranger, "joinCluster", "", code))

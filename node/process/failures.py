@@ -10,25 +10,25 @@ from typing import Final
 from gossip.errors import GossipError
 from gossip.errors import SettingsInvalid as GossipSettingsInvalid
 from node.api.tls import ApiTlsInvalid
-from node.coordinator.state.levels import LevelUnknown
+from node.coordinator.state.feature_levels import LevelUnknown
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError
 from node.identity.authority import AuthorityInvalid
+from node.identity.external_pki import ExternalPkiInvalid
 from node.identity.identity import IdentityDamaged
 from node.identity.join_client import JoinRefused
 from node.identity.join_tokens import TokenInvalid
-from node.identity.own_pki import OwnPkiInvalid
-from node.process.advice import after_refusal
-from node.process.founding import CannotEverListen, CannotJoin, CertificateEnded, LogLost
+from node.process.advice import commands_after_join_refusal
+from node.process.bootstrap import CannotJoin, ListenSettingsInvalid, LogLost, NodeCertificateExpired
 from node.process.settings import NodeSettings
 from node.site_file import SiteDamaged, SiteRefused
 from node.telemetry.tracing import TracingUnavailable
-from node.worker.user_steps import StepTypesInvalid
+from node.worker.python_steps.user_steps import StepTypesInvalid
 from raft.errors import EntryUnknown, RaftError, StorageFailed
 from raft.errors import SettingsInvalid as RaftSettingsInvalid
 
 
-class Cure(Enum):
+class FailureRemedy(Enum):
     """What has to happen before the node can run."""
 
     RESTART = "restart"  # perhaps nothing: a port is taken, no member answers, a part has failed
@@ -39,17 +39,17 @@ class Cure(Enum):
 class PeerFailed(Exception):
     """The node cannot start, or a part of it ended. The text is for people: a line, and one for each command."""
 
-    def __init__(self, message: str, cure: Cure = Cure.RESTART) -> None:
+    def __init__(self, message: str, remedy: FailureRemedy = FailureRemedy.RESTART) -> None:
         super().__init__(message)
-        self.cure = cure
+        self.remedy = remedy
 
 
 _SETTINGS: Final = (
     ApiTlsInvalid,
-    CannotEverListen,
+    ListenSettingsInvalid,
     CannotJoin,
     GossipSettingsInvalid,
-    OwnPkiInvalid,
+    ExternalPkiInvalid,
     RaftSettingsInvalid,
     SiteRefused,
     StepTypesInvalid,
@@ -58,7 +58,7 @@ _SETTINGS: Final = (
 )
 _DATA: Final = (
     AuthorityInvalid,
-    CertificateEnded,
+    NodeCertificateExpired,
     EntryUnknown,
     IdentityDamaged,
     LevelUnknown,
@@ -71,17 +71,17 @@ _DATA: Final = (
 _NOT_ALLOWED: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EEXIST)
 
 
-def cure_for(error: BaseException | None) -> Cure:
+def remedy_for(error: BaseException | None) -> FailureRemedy:
     """Of an error that ended a start or a part; what is not known may be over at the next start."""
     if isinstance(error, _SETTINGS) or (isinstance(error, JoinRefused) and not error.again):
-        return Cure.SETTINGS
+        return FailureRemedy.SETTINGS
     if isinstance(error, _DATA) and not isinstance(
         error, sqlite3.OperationalError
     ):  # that one: locked, disk full
-        return Cure.DATA
+        return FailureRemedy.DATA
     if isinstance(error, OSError) and error.errno in _NOT_ALLOWED:
-        return Cure.SETTINGS
-    return Cure.RESTART
+        return FailureRemedy.SETTINGS
+    return FailureRemedy.RESTART
 
 
 def explain_start_failure(error: BaseException, settings: NodeSettings) -> PeerFailed | None:
@@ -90,14 +90,14 @@ def explain_start_failure(error: BaseException, settings: NodeSettings) -> PeerF
         return error
     text = _text_of(error, settings)
     if text is not None and isinstance(error, JoinRefused):
-        commands = after_refusal(
+        commands = commands_after_join_refusal(
             error.reason,
             place=error.place,
             data_dir=settings.data_dir.absolute(),
             command=settings.command,
         )
         text = "\n    ".join((text if not commands else f"{text.rstrip('.')}:", *commands))
-    return None if text is None else PeerFailed(text, cure_for(error))
+    return None if text is None else PeerFailed(text, remedy_for(error))
 
 
 def _text_of(error: BaseException, settings: NodeSettings) -> str | None:

@@ -30,14 +30,14 @@ def run_peer(settings: NodeSettings, *, on_reload: Callable[[], None] = lambda: 
     SIGHUP reads the certificates of the API again and calls `on_reload`. When it says instead that the terminal is gone
     on which the node was started, the node stops.
     """
-    _allow_open_files()
+    _raise_open_file_limit()
     if settings.master_keys is not None:
         keep_memory_private()
     manager = ServiceManager(os.environ)
     uvloop.run(_run(settings, manager, on_reload), loop_factory=EventLoop)
 
 
-def _allow_open_files() -> None:
+def _raise_open_file_limit() -> None:
     """As many as the system lets us have. The usual 1,024 are for programs with `select`: here they would be used up
     by a few hundred idle connections. Runners have a limit of their own."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -76,7 +76,7 @@ async def _run(settings: NodeSettings, manager: ServiceManager, on_reload: Calla
         async with _started(peer, signalled) as started:
             if started:
                 manager.ready(peer.not_ready_reason())
-                await _until_it_ends(peer, signalled)
+                await _wait_for_shutdown(peer, signalled)
     finally:
         informing.cancel()
         await asyncio.wait({informing})
@@ -87,7 +87,7 @@ def _has_terminal() -> bool:
     return any(os.isatty(descriptor) for descriptor in range(3))
 
 
-async def _until_it_ends(peer: Peer, signalled: asyncio.Event) -> None:
+async def _wait_for_shutdown(peer: Peer, signalled: asyncio.Event) -> None:
     """By a signal, by leaving the cluster, or by a failure: raises PeerFailed."""
     ends = asyncio.create_task(signalled.wait(), name="signal")
     fails = asyncio.create_task(peer.wait_failed(), name="parts")

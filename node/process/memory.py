@@ -10,7 +10,7 @@ from typing import Final
 
 from node.beat import until_beat
 
-LOOK_S: Final = 5.0
+CHECK_INTERVAL_S: Final = 5.0
 WORK_S_MIN: Final = 2.0
 """Of processor time since the last giving back: less has left little."""
 QUIET_SHARE: Final = 0.05
@@ -24,15 +24,15 @@ def trim_heap() -> None:
         trim(0)
 
 
-async def give_back_memory(
+async def trim_heap_when_idle(
     used_s: Callable[[], float] = time.process_time, trim: Callable[[], None] = trim_heap
 ) -> None:
     """Until cancelled."""
-    trimmed_at = looked_at = used_s()
+    trimmed_at = checked_at = used_s()
     while True:
-        await until_beat(LOOK_S)
+        await until_beat(CHECK_INTERVAL_S)
         now = used_s()
-        if now - looked_at < QUIET_SHARE * LOOK_S and now - trimmed_at >= WORK_S_MIN:
+        if now - checked_at < QUIET_SHARE * CHECK_INTERVAL_S and now - trimmed_at >= WORK_S_MIN:
             trimmed_at = now
             await asyncio.to_thread(trim)
-        looked_at = now
+        checked_at = now

@@ -32,35 +32,35 @@ from typing import Final, NamedTuple
 
 from gossip import Address
 from node import clocks
-from node.api.authentication import Authenticator
-from node.api.issuer import Issuer
-from node.api.jwt_tokens import JwtTokens
-from node.api.parts import ApiParts
-from node.api.tls import check_files, grants_of_certificate
-from node.coordinator.checking import check_payload
+from node.api.auth.authentication import Authenticator
+from node.api.auth.jwt_tokens import JwtVerifier
+from node.api.auth.oidc_client import OidcClient
+from node.api.dependencies import ApiDependencies
+from node.api.tls import check_files, identity_of_certificate
+from node.coordinator.payload_validation import check_payload
 from node.errors import ThaiyyalError
 from node.features.api import Api
-from node.process.api_place import host_and_port
-from node.process.assembly import Assembly
-from node.process.facts import NodeFacts, step_types
-from node.process.failures import explain_start_failure
-from node.process.founding import (
+from node.language.steps.base import StepType
+from node.process.api_endpoint import host_and_port
+from node.process.assembly import NodeAssembly
+from node.process.bootstrap import (
     check_ports,
-    establish,
+    establish_identity,
     free_port,
     numeric_address,
     remember_first_region,
-    with_its_site,
+    with_stored_site,
 )
-from node.process.links import Home
-from node.process.memory import give_back_memory
-from node.process.parts import Parts
-from node.process.readiness import keep_advising, lacks
+from node.process.failures import explain_start_failure
+from node.process.lifecycle import NodeLifecycle
+from node.process.memory import trim_heap_when_idle
+from node.process.network import LocalNodeInfo
+from node.process.readiness import monitor_readiness, why_not_ready
 from node.process.settings import NodeSettings
-from node.worker.step_modules import StepModule, step_modules
-from node.worker.user_steps import load_step_types
+from node.process.status import NodeStatusReporter, step_types
+from node.worker.python_steps.module_inventory import StepModule, step_modules
+from node.worker.python_steps.user_steps import load_step_types
 from raft.files import DirectoryLock
-from workflow.steps.base import StepType
 
 log = logging.getLogger(__name__)
 
@@ -77,10 +77,10 @@ FIRST_TOKEN_S: Final = 3600.0
 """Lifetime of the first admin token. It is short, because the token remains in the terminal's scrollback."""
 
 
-class _Up(NamedTuple):
+class _RunningNode(NamedTuple):
     """A node that has started."""
 
-    node: Assembly
+    node: NodeAssembly
     api: Api
 
 
@@ -90,9 +90,9 @@ class Peer:
     def __init__(self, settings: NodeSettings) -> None:
         self._settings = settings
         self._started_at = clocks.elapsed()
-        self._parts = Parts()
+        self._lifecycle = NodeLifecycle()
         self._reason = "starting: starting"
-        self._up: _Up | None = None
+        self._running: _RunningNode | None = None
         self.address: tuple[str, int] = ("", 0)
         self.cluster_address = ""
 
@@ -101,112 +101,119 @@ class Peer:
         try:
             await self._start()
         except BaseException as error:
-            self._up = None
-            await self._parts.aclose()
+            self._running = None
+            await self._lifecycle.aclose()
             explained = explain_start_failure(error, self._settings)
             if explained is None or explained is error:
                 raise
             raise explained from error
 
     async def _start(self) -> None:
-        settings, parts = self._settings, self._parts
+        settings, lifecycle = self._settings, self._lifecycle
         directory = settings.data_dir
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        asyncio.get_running_loop().set_exception_handler(parts.on_loop_exception)
-        parts.callback(DirectoryLock(directory).release)
-        settings = self._settings = with_its_site(settings)
+        asyncio.get_running_loop().set_exception_handler(lifecycle.on_loop_exception)
+        lifecycle.callback(DirectoryLock(directory).release)
+        settings = self._settings = with_stored_site(settings)
         imported = set(sys.modules)
         user_types = load_step_types(settings.worker.load)
         modules = step_modules(settings.worker.load, imported)
         check_files(settings.access)
-        home = await self._establish()
-        node = Assembly(settings, home, user_types, parts)
-        links, place, voter = node.links, node.place, node.voter
+        local_node = await self._establish()
+        node = NodeAssembly(settings, local_node, user_types, lifecycle)
+        network, endpoint, voter = node.links, node.api_endpoint, node.voter
         api = Api(self._api_parts(node, user_types, modules))
         if node.holding is not None:
             node.holding.open(api)
-        parts.push_async_callback(api.close, ABORT_S)
-        self.address = await api.start(place.bound, tls=place.tls.context if place.tls is not None else None)
-        place.tell_console()
+        lifecycle.push_async_callback(api.close, ABORT_S)
+        self.address = await api.start(
+            endpoint.on_bound, tls=endpoint.tls.context if endpoint.tls is not None else None
+        )
+        endpoint.log_console_url()
         self._reason = "starting: looking for the other nodes"
-        node.runners.agent.set_api_address(place.from_outside(self.cluster_address))
-        parts.run("gossip", links.neighbours.run())
-        await links.neighbours.started
+        node.runners.agent.set_api_address(endpoint.external_address(self.cluster_address))
+        lifecycle.run("gossip", network.neighbours.run())
+        await network.neighbours.started
         if settings.cluster.site.region:
-            links.tell_api(place.from_outside(self.cluster_address))
+            network.advertise_api(endpoint.external_address(self.cluster_address))
         if voter is not None:
             self._reason = "starting: reading the log"
-            journal = await voter.open_log(settings, links.address, control=node.control, trust=node.trust)
-            parts.run("log", journal.wait_stopped())
-            parts.run("coordinator", voter.coordinator.serve())
-            parts.run("access freshness", node.nearby.access_freshness.run())
-            parts.run("distances", links.distances.keep_telling(voter.set_distances))
+            journal = await voter.open_log(settings, network.address, control=node.control, trust=node.trust)
+            lifecycle.run("log", journal.wait_stopped())
+            lifecycle.run("coordinator", voter.coordinator.serve())
+            lifecycle.run("access freshness", node.regional_reads.access_freshness.run())
+            lifecycle.run("distances", network.distances.report_periodically(voter.set_distances))
         if settings.cluster.site.region:
-            parts.run("region", remember_first_region(settings, node.runners.agent.welcome))
+            lifecycle.run("region", remember_first_region(settings, node.runners.agent.welcome))
         if settings.cluster.site.region and voter is None:
-            parts.run("nearby", node.nearby.run())
-        parts.run("control", node.control.run())
-        parts.run("trust", node.trust.run())
-        parts.run("payloads", node.payloads.run())
-        for name, part in node.background.items():
-            if not (part.is_for_leading and settings.cluster.site.is_witness):
-                parts.run(name.replace("_", " "), part.run())
+            lifecycle.run("nearby", node.regional_reads.run())
+        lifecycle.run("control", node.control.run())
+        lifecycle.run("trust", node.trust.run())
+        lifecycle.run("payloads", node.payloads.run())
+        for name, service in node.background.items():
+            if not (service.skip_on_witness and settings.cluster.site.is_witness):
+                lifecycle.run(name.replace("_", " "), service.run())
         if node.tracer is not None:
-            parts.run("traces", node.tracer.run())
+            lifecycle.run("traces", node.tracer.run())
         self._reason = "starting: starting the runners"
         await node.runners.start()
-        self._up = _Up(node, api)
-        parts.run("memory", give_back_memory())
-        parts.run("advice", keep_advising(node, lambda: lacks(node) if self._up is not None else ""))
+        self._running = _RunningNode(node, api)
+        lifecycle.run("memory", trim_heap_when_idle())
+        lifecycle.run(
+            "advice",
+            monitor_readiness(node, lambda: why_not_ready(node) if self._running is not None else ""),
+        )
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(READY_WAIT_S):
                 await self._wait_ready()
-        _settle_memory()
-        parts.run("readiness", self._announce_ready(node))
+        _tune_gc()
+        lifecycle.run("readiness", self._announce_ready(node))
         await asyncio.sleep(0)
 
-    async def _establish(self) -> Home:
+    async def _establish(self) -> LocalNodeInfo:
         """Who this node is, and where."""
         settings, cluster = self._settings, self._settings.cluster
         await asyncio.to_thread(check_ports, settings)  # before anything is founded, or a token is spent
-        _tell_directory(settings)
+        _log_data_dir(settings)
         port = cluster.port or free_port(cluster.host)
         host = "127.0.0.1" if cluster.host == "localhost" else cluster.host
         self.cluster_address = host_and_port(cluster.advertise or host, port)
         self._reason = f"starting: {'joining' if cluster.join else 'founding'} the cluster"
-        identity = await establish(settings, address=self.cluster_address)
+        identity = await establish_identity(settings, address=self.cluster_address)
         self._reason = "starting: starting"
         bind = Address(await numeric_address(host), port)
-        return Home(identity, bind, await numeric_address(cluster.advertise or host), self.cluster_address)
+        return LocalNodeInfo(
+            identity, bind, await numeric_address(cluster.advertise or host), self.cluster_address
+        )
 
     def _api_parts(
-        self, node: Assembly, user_types: Mapping[str, StepType], modules: Sequence[StepModule]
-    ) -> ApiParts:
+        self, node: NodeAssembly, user_types: Mapping[str, StepType], modules: Sequence[StepModule]
+    ) -> ApiDependencies:
         settings, access = self._settings, self._settings.access
-        facts = NodeFacts(node, self._parts, started_at=self._started_at)
-        jwt = JwtTokens(access) if access.oidc_issuer is not None else None
-        return ApiParts(
+        reporter = NodeStatusReporter(node, self._lifecycle, started_at=self._started_at)
+        jwt = JwtVerifier(access) if access.oidc_issuer is not None else None
+        return ApiDependencies(
             engine=node.engine,
-            ask=node.engine.ask,
+            call_leader=node.engine.call_leader,
             watch=node.links.watch,
             authenticator=Authenticator(
-                local=node.place.credential,
+                local=node.api_endpoint.credential,
                 tokens=node.tokens,
                 sessions=node.sessions,
                 jwt=jwt,
-                certificate=grants_of_certificate if access.client_ca is not None else None,
+                certificate=identity_of_certificate if access.client_ca is not None else None,
                 open_to_all=access.open,
             ),
-            trusted=node.place.trusted,
+            trusted_certificate=node.api_endpoint.trusted_certificate,
             settings=settings.api,
             access=access,
             check=partial(check_payload, user_types=user_types),
             step_types=cache(partial(step_types, user_types)),
             step_modules=modules,
-            facts=facts.status,
-            figures=facts.figures,
+            facts=reporter.status,
+            figures=reporter.figures,
             ready=self.not_ready_reason,
-            tell=node.tell,
+            report_call=node.report_call,
             admin=node.control,
             payloads=node.payloads,
             background=node.background,
@@ -215,25 +222,25 @@ class Peer:
             opening=node.opening,
             level=node.cluster_level,
             tracer=node.tracer,
-            judging=node.judging,
-            holding=node.holding,
-            issuer=Issuer(access, jwt) if jwt is not None and access.oidc_client_id is not None else None,
+            policies=node.judging,
+            change_requests=node.holding,
+            issuer=OidcClient(access, jwt) if jwt is not None and access.oidc_client_id is not None else None,
         )
 
     # ---- while it runs ----------------------------------------------------------------------------------------
 
     def not_ready_reason(self) -> str:
         """Why starts are not accepted now; "" when they are."""
-        return self._reason if self._up is None else lacks(self._up.node)
+        return self._reason if self._running is None else why_not_ready(self._running.node)
 
     async def _wait_ready(self) -> None:
         pause_s = 0.005 if self._settings.cluster.role == "voter" else 0.02
         while self.not_ready_reason():
-            if self._parts.has_ended:
+            if self._lifecycle.has_ended:
                 await self.wait_failed()
             await asyncio.sleep(pause_s)
 
-    async def _announce_ready(self, node: Assembly) -> None:
+    async def _announce_ready(self, node: NodeAssembly) -> None:
         """Say once that the node is ready; it is a part of the node that never ends."""
         await self._wait_ready()
         stats = node.voter.coordinator.stats() if node.voter is not None else {}
@@ -241,11 +248,11 @@ class Peer:
             "the node is ready",
             extra={
                 "event": "node.ready",
-                "api": node.place.url,
+                "api": node.api_endpoint.url,
                 "cluster": self.cluster_address,
                 "node_id": node.links.node_id,
                 "role": self._settings.cluster.role,
-                **self._settings.cluster.site.shown(),
+                **self._settings.cluster.site.to_document(),
                 "data_dir": str(self._settings.data_dir),
                 "slots": self._settings.slots,
                 "executions": stats.get("executions_live", 0),
@@ -256,9 +263,9 @@ class Peer:
 
     async def first_token(self) -> str | None:
         """An admin token for all tenants, by the node that has just founded its cluster; None for others."""
-        if self._up is None or self._settings.access.open:
+        if self._running is None or self._settings.access.open:
             return None
-        voter, tokens = self._up.node.voter, self._up.node.tokens
+        voter, tokens = self._running.node.voter, self._running.node.tokens
         if voter is None or not voter.has_founded or tokens is None:
             return None
         voter.has_founded = False
@@ -268,12 +275,12 @@ class Peer:
 
     async def wait_failed(self) -> None:
         """Raises PeerFailed when a part of the node has ended by itself. Returns when the node has left the cluster."""
-        await self._parts.wait_failed()
+        await self._lifecycle.wait_failed()
 
     def reload_certificates(self) -> None:
         """Take what is in the files of the API's certificate now. Those between nodes are followed by themselves."""
-        if self._up is not None and self._up.node.place.tls is not None:
-            self._up.node.place.tls.reload()
+        if self._running is not None and self._running.node.api_endpoint.tls is not None:
+            self._running.node.api_endpoint.tls.reload()
 
     # ---- stop -------------------------------------------------------------------------------------------------
 
@@ -281,43 +288,43 @@ class Peer:
         """Everything down, in the order of the module's docstring, within `stop_timeout_s`."""
         self._reason = "the node is stopping"
         log.info("the node stops", extra={"event": "node.stopping"})
-        up, self._up = self._up, None
+        running, self._running = self._running, None
         try:
             async with asyncio.timeout(self._settings.stop_timeout_s):
-                if up is not None:
-                    await self._drain(up)
+                if running is not None:
+                    await self._drain(running)
         except TimeoutError:
             log.warning(
                 "the stop took too long and is cut short; nothing acknowledged is lost",
                 extra={"event": "node.stop_cut_short", "limit": "stop_timeout_s"},
             )
         finally:
-            await self._parts.aclose()
+            await self._lifecycle.aclose()
         log.info("the node has stopped", extra={"event": "node.stopped"})
 
-    async def _drain(self, up: _Up) -> None:
+    async def _drain(self, running: _RunningNode) -> None:
         """Nobody is kept waiting, and nothing is left to be done again."""
-        node, runners = up.node, up.node.runners
-        await up.api.stop_listening()
-        for part in node.background.values():
-            await part.let_go()
+        node, runners = running.node, running.node.runners
+        await running.api.stop_listening()
+        for service in node.background.values():
+            await service.prepare_stop()
         if node.voter is not None:
-            await node.control.steering.step_down(STEP_DOWN_S)
+            await node.control.membership.step_down(STEP_DOWN_S)
         runners.agent.drain(self._settings.drain_s)
-        await up.api.close()
+        await running.api.close()
         await runners.pool.close(drain_s=self._settings.drain_s)
         await runners.payloads.drain(REPORTS_S)
-        for part in node.background.values():
-            await part.drain()
+        for service in node.background.values():
+            await service.drain()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(REPORTS_S):
-                await runners.agent.wait_nothing_owed()
+                await runners.agent.wait_all_acknowledged()
         if node.voter is not None and node.voter.log.status().failure is None:
             await node.voter.coordinator.flush()
         await node.links.neighbours.leave(GOSSIP_LEAVE_S)
 
 
-def _tell_directory(settings: NodeSettings) -> None:
+def _log_data_dir(settings: NodeSettings) -> None:
     """Who starts a node in another directory than last time sees that it is not the one that he means."""
     directory, join = settings.data_dir, settings.cluster.join
     if any((directory / name).exists() for name in ("security", "raft")):
@@ -336,7 +343,7 @@ def _tell_directory(settings: NodeSettings) -> None:
     )
 
 
-def _settle_memory() -> None:
+def _tune_gc() -> None:
     """What is in memory after the start stays: keep the collector from walking it, and from running too often.
 
     A node makes many small objects that die by reference count; full collections of a big heap would be pauses.

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, MutableMapping
 from typing import Final
 
-PULSE_S: Final = 5.0
+NOTIFY_INTERVAL_S: Final = 5.0
 """Between two words to the manager: how old the status is that `systemctl status` shows."""
 START_EXTENDED_S: Final = 60.0
 """A start may go on for so long after each pulse, whatever the unit's TimeoutStartSec."""
@@ -29,41 +29,43 @@ class ServiceManager:
         self._address = environment.pop("NOTIFY_SOCKET", "")
         watchdog_us = environment.pop("WATCHDOG_USEC", "")
         watched_pid = environment.pop("WATCHDOG_PID", "") or str(os.getpid())
-        self._watches = watchdog_us.isdigit() and watched_pid == str(os.getpid())
-        self._pulse_s = min(PULSE_S, int(watchdog_us) / 3e6) if self._watches else PULSE_S
+        self._has_watchdog = watchdog_us.isdigit() and watched_pid == str(os.getpid())
+        self._interval_s = (
+            min(NOTIFY_INTERVAL_S, int(watchdog_us) / 3e6) if self._has_watchdog else NOTIFY_INTERVAL_S
+        )
         self._phase = "starting"
 
     def ready(self, waits_for: str = "") -> None:
         """The node is up; what it waits for all the same, a leader for example, is in the status."""
         self._phase = "ready"
-        self._tell("READY=1", f"STATUS={waits_for or 'ready'}")
+        self._notify("READY=1", f"STATUS={waits_for or 'ready'}")
 
     def reloading(self) -> None:
         """`ready` has to follow."""
-        self._tell("RELOADING=1", f"MONOTONIC_USEC={time.monotonic_ns() // 1000}")
+        self._notify("RELOADING=1", f"MONOTONIC_USEC={time.monotonic_ns() // 1000}")
 
     def stopping(self, timeout_s: float) -> None:
         """The stop takes up to `timeout_s`."""
         self._phase = "stopping"
-        self._tell("STOPPING=1", "STATUS=stopping", f"EXTEND_TIMEOUT_USEC={int(timeout_s * 1e6)}")
+        self._notify("STOPPING=1", "STATUS=stopping", f"EXTEND_TIMEOUT_USEC={int(timeout_s * 1e6)}")
 
     async def keep_informed(self, status: Callable[[], str]) -> None:
         """Pulses until cancelled, from this event loop: they show that it turns."""
         while self._address:
-            words = ["WATCHDOG=1"] if self._watches else []
+            fields = ["WATCHDOG=1"] if self._has_watchdog else []
             if self._phase == "starting":
-                words.append(f"EXTEND_TIMEOUT_USEC={int(START_EXTENDED_S * 1e6)}")
+                fields.append(f"EXTEND_TIMEOUT_USEC={int(START_EXTENDED_S * 1e6)}")
             if self._phase != "stopping":
-                words.append(f"STATUS={status() or 'ready'}")
-            self._tell(*words)
-            await asyncio.sleep(self._pulse_s)
+                fields.append(f"STATUS={status() or 'ready'}")
+            self._notify(*fields)
+            await asyncio.sleep(self._interval_s)
 
-    def _tell(self, *words: str) -> None:
-        if not self._address or not words:
+    def _notify(self, *fields: str) -> None:
+        if not self._address or not fields:
             return
         name = "\0" + self._address[1:] if self._address.startswith("@") else self._address
         with (
             contextlib.suppress(OSError),  # a manager that does not listen must not end the node
             socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender,
         ):
-            sender.sendto("\n".join(words).encode(), name)
+            sender.sendto("\n".join(fields).encode(), name)

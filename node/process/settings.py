@@ -19,24 +19,24 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from node.api.access_settings import AccessSettings, is_loopback
+from node.api.auth.settings import AccessSettings, is_loopback
 from node.api.server import ApiSettings
-from node.cluster.name_settings import NameSettings
+from node.cluster.workload_identity_settings import NameSettings
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.settings import with_limits
 from node.identity.authority import CERTIFICATE_DAYS
+from node.identity.external_pki import OwnPki
 from node.identity.master_keys import MasterKeys
-from node.identity.own_pki import OwnPki
+from node.language.steps.base import NamedClient
+from node.language.steps.base import Settings as LanguageSettings
 from node.process.start_command import StartCommand
-from node.sites import NOWHERE, Site
+from node.sites import NO_SITE, Site
 from node.telemetry.tracing import TRACE_SAMPLE, TraceSettings
-from node.worker.proxies import NO_PROXIES, Proxies
-from node.worker.running_as import RunnerUser
-from node.worker.secret_stores import Declared
+from node.worker.broker.secret_stores import SecretStoreConfig
+from node.worker.http_steps.proxies import NO_PROXIES, Proxies
 from node.worker.settings import WorkerSettings, slots_auto
+from node.worker.supervision.runner_user import RunnerUser
 from raft.settings import Settings as RaftSettings
-from workflow.steps.base import NamedClient
-from workflow.steps.base import Settings as LanguageSettings
 
 STOP_S: Final = 15.0
 """Of a stop, beside the time that tasks get: for handing over leadership, last answers and reports."""
@@ -62,7 +62,7 @@ class ClusterSettings:
     """Queues whose tasks this node runs; empty means all queues."""
     labels: Mapping[str, str] = field(default_factory=dict)
     """Node labels that steps can require or prefer for their placement."""
-    site: Site = NOWHERE
+    site: Site = NO_SITE
     """The node's region, whether it is a witness, and its preferred home region for the leader."""
     voters: int = 3
     """Number of voters that the autopilot maintains. Use the same value on all voters."""
@@ -91,11 +91,11 @@ class ClusterSettings:
         if self.site.is_witness and (self.role != "voter" or not self.site.region):
             raise ValueError("a witness has the role of a voter, and a region")
 
-    def told_queues(self) -> list[str] | None:
+    def advertised_queues(self) -> list[str] | None:
         """What the leader hears. None: every queue; a witness takes none."""
         return [] if self.site.is_witness else list(self.queues) or None
 
-    def told_labels(self) -> dict[str, str]:
+    def advertised_labels(self) -> dict[str, str]:
         """What the others hear: the user's own, and where the node stands."""
         return {**self.labels, **self.site.labels()}
 
@@ -158,7 +158,7 @@ class NodeSettings:
         allow_private: bool = False,
         language: Mapping[str, Any] | None = None,
         http_clients: Mapping[str, NamedClient] | None = None,
-        secret_stores: Mapping[str, Declared] | None = None,
+        secret_stores: Mapping[str, SecretStoreConfig] | None = None,
         proxies: Proxies = NO_PROXIES,
         cluster_host: str = "127.0.0.1",
         cluster_port: int = 7411,
@@ -168,7 +168,7 @@ class NodeSettings:
         role: Literal["voter", "worker"] = "voter",
         queues: tuple[str, ...] = (),
         labels: Mapping[str, str] | None = None,
-        site: Site = NOWHERE,
+        site: Site = NO_SITE,
         voters: int = 3,
         replace_after_s: float = 300.0,
         home_after_s: float = 600.0,

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from node.coordinator.state.effects import Ready
+from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Execution
-from node.telemetry.trace_ids import execution_span, rounds_span, span_id_of, step_span, task_span
+from node.language.messages import SegmentResult, Task, try_number_of
+from node.telemetry.trace_ids import execution_span, loop_span, span_id_of, step_span, task_span
 from node.telemetry.tracing import Tracer
-from node.worker.messages import Lost, SegmentKind
-from workflow.messages import SegmentResult, Task, try_of
+from node.worker.messages import AttemptLoss, SegmentKind
 
-WAIT_TOLD_S: Final = 0.01
+WAIT_SPAN_S_MIN: Final = 0.01
 """A shorter wait for a worker is seen as the gap that it is: a span of its own costs more than it tells."""
 
 
-def tell_execution(tracer: Tracer, x: Execution) -> None:
+def record_execution_span(tracer: Tracer, x: Execution) -> None:
     """It has ended."""
     attributes = {
         "thaiyyal.execution_id": x.id,
@@ -34,10 +34,10 @@ def tell_execution(tracer: Tracer, x: Execution) -> None:
     )
 
 
-def tell_wait(tracer: Tracer, ready: Ready, queue: str, now: float) -> None:
+def record_wait_span(tracer: Tracer, ready: ReadyAttempt, queue: str, now: float) -> None:
     """An attempt has waited for a worker, and is on its way to one."""
     x, attempt = ready.execution, ready.attempt
-    if now - attempt.since < WAIT_TOLD_S:
+    if now - attempt.since < WAIT_SPAN_S_MIN:
         return
     tracer.span(
         f"wait in {queue}",
@@ -49,23 +49,23 @@ def tell_wait(tracer: Tracer, ready: Ready, queue: str, now: float) -> None:
         attributes={
             "thaiyyal.execution_id": x.id,
             "thaiyyal.queue": queue,
-            "thaiyyal.attempt": try_of(ready.number),
+            "thaiyyal.attempt": try_number_of(ready.number),
         },
     )
 
 
-def id_of_task(task: Task, kind: SegmentKind) -> str:
+def attempt_span_id(task: Task, kind: SegmentKind) -> str:
     """The span of an attempt; the one that begins the rounds of a loop is known by the loop."""
     if kind.body is not None and task.resume is None:
-        return rounds_span(task.execution_id, task.path, kind.body)
+        return loop_span(task.execution_id, task.path, kind.body)
     return task_span(task)
 
 
-def tell_task(
+def record_task_spans(
     tracer: Tracer,
     task: Task,
     kind: SegmentKind,
-    outcome: SegmentResult | Lost,
+    outcome: SegmentResult | AttemptLoss,
     start: float,
     end: float,
     requests: Mapping[str, Mapping[str, str | int]],
@@ -73,15 +73,19 @@ def tell_task(
     """An attempt has ended here: the attempt, and each of its steps that ran. `requests`: what is told of the HTTP
     requests that they made."""
     links = []
-    if try_of(task.attempt) > 1 and kind.body is None:
+    if try_number_of(task.attempt) > 1 and kind.body is None:
         links.append(task_span(task, task.attempt - 1))  # a retry, or what went on after a wait
     if kind.scope:
-        links.append(rounds_span(task.execution_id, task.path[:-1], kind.scope))
-    span_id = id_of_task(task, kind)
+        links.append(loop_span(task.execution_id, task.path[:-1], kind.scope))
+    span_id = attempt_span_id(task, kind)
     error = (
-        outcome.code if isinstance(outcome, Lost) else outcome.error.code if outcome.error is not None else ""
+        outcome.code
+        if isinstance(outcome, AttemptLoss)
+        else outcome.error.code
+        if outcome.error is not None
+        else ""
     )
-    common = {"thaiyyal.execution_id": task.execution_id, "thaiyyal.attempt": try_of(task.attempt)}
+    common = {"thaiyyal.execution_id": task.execution_id, "thaiyyal.attempt": try_number_of(task.attempt)}
     if task.path:
         common["thaiyyal.path"] = ".".join(map(str, task.path))
     tracer.span(
@@ -94,14 +98,14 @@ def tell_task(
         links=links,
         error=error,
     )
-    if isinstance(outcome, Lost):
+    if isinstance(outcome, AttemptLoss):
         return
     failed = outcome.error.node if outcome.error is not None else None
     for index, step_id, step_type in kind.names:
         timing = outcome.timings.get(index)
         if timing is None and step_id != failed:
             continue
-        began, took = timing or (0, int((end - start) * 1e6))
+        offset_us, duration_us = timing or (0, int((end - start) * 1e6))
         request = requests.get(step_id, {})
         why = error if step_id == failed else ""
         status = request.get("http.response.status_code")
@@ -112,8 +116,8 @@ def tell_task(
             task.trace,
             step_span(task, step_id),
             parent_id=span_id,
-            start=start + began / 1e6,
-            end=start + (began + took) / 1e6,
+            start=start + offset_us / 1e6,
+            end=start + (offset_us + duration_us) / 1e6,
             kind="client" if request else "internal",
             attributes={**common, "thaiyyal.step_id": step_id, **request},
             error=why,

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-TOKEN: Final = "TOKEN"  # noqa: S105 - what stands for one
-_INSTEAD_OF: Final = {"--token": ("--token", "--token-file")}
+TOKEN_PLACEHOLDER: Final = "TOKEN"  # noqa: S105 - what stands for one
+_REPLACED_OPTIONS: Final = {"--token": ("--token", "--token-file")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,15 +19,15 @@ class StartCommand:
     program: str = "thaiyyal-node"
     options: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
-    def again(self, **changes: str | None) -> str:
+    def with_options(self, **changes: str | None) -> str:
         """With `data_dir`, `join`, `token` and others as they should be; None: without."""
-        wanted = {f"--{name.replace('_', '-')}": value for name, value in changes.items()}
-        gone = {option for name in wanted for option in _INSTEAD_OF.get(name, (name,))}
-        kept = [(name, values) for name, values in self.options if name not in gone]
-        given = [(name, (value,)) for name, value in wanted.items() if value is not None]
-        return shlex.join(_words(self.program, (*kept, *given)))
+        overrides = {f"--{name.replace('_', '-')}": value for name, value in changes.items()}
+        removed = {option for name in overrides for option in _REPLACED_OPTIONS.get(name, (name,))}
+        unchanged = [(name, values) for name, values in self.options if name not in removed]
+        given = [(name, (value,)) for name, value in overrides.items() if value is not None]
+        return shlex.join(_words(self.program, (*unchanged, *given)))
 
-    def other(self, *words: str) -> str:
+    def subcommand(self, *words: str) -> str:
         """Another command of the same program."""
         return shlex.join((self.program, *words))
 

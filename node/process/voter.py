@@ -9,79 +9,83 @@ from math import inf
 from typing import Final
 
 from node.beat import phase_s
-from node.cluster.arrivals import Arrivals
 from node.cluster.control import ClusterControl
-from node.cluster.engine_server import EngineServer
-from node.cluster.replicas import ReplicaCalls
-from node.cluster.standby import Standby
-from node.cluster.trusting import TrustParts
+from node.cluster.membership.standby import StandbyDetector
+from node.cluster.pki.trust_manager import TrustManager
+from node.cluster.regions.start_counter import StartCounter
+from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.replica_calls import ReplicaCalls
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.leader.remote import RemoteWorkers
-from node.features import questions
-from node.links import LinkClass, MeshTransport
-from node.process.founding import is_founding, log_has_begun
-from node.process.links import Links
+from node.coordinator.leader.workers.remote_workers import RemoteWorkers
+from node.features import leader_request_types
+from node.peers import MeshTransport, TrafficClass
+from node.process.bootstrap import is_founding, record_log_started
+from node.process.network import NodeNetwork
 from node.process.settings import NodeSettings
 from node.sites import site_of
-from node.telemetry.figures import LogMeter
+from node.telemetry.measurements import LogMeter
 from raft.driver import Raft
 from raft.effects import Role, RoleChanged
-from raft.machine import Event, Status
+from raft.machine import Event, RaftStatus
 
-AHEAD_S: Final = 0.001
+HEARTBEAT_LEAD_S: Final = 0.001
 """The heartbeats of a log that rests leave so long before the beat: ahead of the chores, and with no sleep between."""
 
 
 class Voter:
     """Around the coordinator of one node. From `open_log` on it may lead."""
 
-    def __init__(self, coordinator: Coordinator, links: Links) -> None:
+    def __init__(self, coordinator: Coordinator, network: NodeNetwork) -> None:
         self.coordinator = coordinator
         self.has_founded = False
         """Its cluster, at this start."""
         self.meter = LogMeter()
-        self._mesh = links.mesh
-        self._watch = links.watch
-        self._vicinity = links.vicinity
+        self._mesh = network.mesh
+        self._watch = network.watch
+        self._vicinity = network.vicinity
         self._log: Raft | None = None
         self._loop = asyncio.get_running_loop()
         self._led_until = -inf
-        self._standby = Standby()
-        self._standby.unconfirmed_s = lambda: links.vicinity.unconfirmed_s()
+        self._standby = StandbyDetector()
+        self._standby.unconfirmed_s = lambda: network.vicinity.unconfirmed_s()
         self._standby.unheard_s = lambda: self._loop.time() - max(self.log.leader_heard_at, self._led_until)
-        links.watch.is_standby = self._standby.is_one
-        links.distances.log_status = self.status
-        coordinator.leader.placing.ways = links.distances
+        network.watch.is_standby = self._standby.is_standby
+        network.distances.log_status = self.status
+        coordinator.leader.placement.latencies = network.distances
         ReplicaCalls(
-            node_id=links.node_id,
+            node_id=network.node_id,
             coordinator=coordinator,
-            calls=links.calls,
-            watch=links.watch,
+            calls=network.calls,
+            watch=network.watch,
             voters=self.voters,
-            nearest_first=links.distances.nearest_first,
+            nearest_first=network.distances.nearest_first,
         )
         self._server = EngineServer(
-            links.calls, coordinator, links.watch, node_id=links.node_id, questions=questions()
+            network.calls,
+            coordinator,
+            network.watch,
+            node_id=network.node_id,
+            request_types=leader_request_types(),
         )
         self.workers = RemoteWorkers(
             coordinator.leader,
-            links.tasks,
+            network.tasks,
             term=lambda: self.log.status().term,
             confirm=lambda: self.log.read_barrier(),
             gather=lambda ready: self.log.call_at_heartbeat(ready),
-            stir=lambda: self.log.stir(),
+            stir=lambda: self.log.record_activity(),
             rests=lambda: self.log.rests,
-            gossip_alive=links.neighbours.is_alive,
+            gossip_alive=network.neighbours.is_alive,
             vault_index=lambda: coordinator.replica.vault_index,
         )
-        links.mesh.handle(LinkClass.TASK, on_down=self._task_link_down)
+        network.mesh.handle(TrafficClass.TASK, on_down=self._task_link_down)
 
-    def count_arrivals(self, arrivals: Arrivals) -> None:
+    def count_arrivals(self, arrivals: StartCounter) -> None:
         """Of the starts that other nodes pass on."""
         self._server.arrivals = arrivals
 
     async def open_log(
-        self, settings: NodeSettings, address: str, *, control: ClusterControl, trust: TrustParts
+        self, settings: NodeSettings, address: str, *, control: ClusterControl, trust: TrustManager
     ) -> Raft:
         """Apply its tail, too. `address`: where others reach this node, which a founder writes into the log."""
         directory, coordinator = settings.data_dir, self.coordinator
@@ -91,7 +95,7 @@ class Voter:
             self.workers.members_changed()
             membership = coordinator.state.membership
             self._vicinity.members_changed(membership.members.values(), membership.removed)
-            control.steering.poke()  # a new cluster has its feature level before anything runs on it
+            control.membership.poke()  # a new cluster has its feature level before anything runs on it
 
         self.has_founded = is_founding(directory)
         self._log = log = await Raft.open(
@@ -102,14 +106,14 @@ class Voter:
             transport=MeshTransport(self._mesh),
             settings=replace(
                 settings.raft,
-                phase_s=phase_s(asyncio.get_running_loop()) - AHEAD_S,
+                phase_s=phase_s(asyncio.get_running_loop()) - HEARTBEAT_LEAD_S,
                 is_reluctant=not coordinator.may_lead,
             ),
             listener=partial(self._on_event, control),
             meter=self.meter,
         )
-        self._note_standing()
-        log_has_begun(directory)
+        self._update_standby()
+        record_log_started(directory)
         coordinator.on_members = members_changed
         members_changed()
         coordinator.attach_log(log)
@@ -119,7 +123,7 @@ class Voter:
     def set_distances(self, furthest_s: float, way_s: float) -> None:
         """See `Distances.keep_telling`."""
         self.log.set_round_trip(furthest_s)
-        self.coordinator.leader.proposing.way_s = way_s
+        self.coordinator.leader.proposer.way_s = way_s
 
     async def close(self) -> None:
         """The stores stay open."""
@@ -134,7 +138,7 @@ class Voter:
         assert self._log is not None, "only a node with a log leads"
         return self._log
 
-    def status(self) -> Status | None:
+    def status(self) -> RaftStatus | None:
         """Of the log; None before it is open."""
         return None if self._log is None else self._log.status()
 
@@ -157,24 +161,24 @@ class Voter:
         return frozenset() if self._log is None else frozenset(self._log.status().learners)
 
     def _on_event(self, control: ClusterControl, event: Event) -> None:
-        self._note_standing()
+        self._update_standby()
         self.coordinator.on_raft_event(event)
-        if isinstance(event, RoleChanged) and not self._knows_better(event):
+        if isinstance(event, RoleChanged) and not self._is_leader_still_connected(event):
             # A witness that is elected only passes the log on: requests wait for the next one, as in an election.
             leader = event.leader_id
             self._watch.set(None if leader is None or self._is_witness(leader) else leader, event.term)
-        control.steering.poke()
+        control.membership.poke()
 
-    def _note_standing(self) -> None:
+    def _update_standby(self) -> None:
         status, standby = self.status(), self._standby
         if status is None:
             return
         if standby.leads:
             self._led_until = self._loop.time()
         standby.leads = status.role is Role.LEADER
-        standby.is_named = status.node_id in status.voters or status.node_id in status.learners
+        standby.is_in_configuration = status.node_id in status.voters or status.node_id in status.learners
 
-    def _knows_better(self, event: RoleChanged) -> bool:
+    def _is_leader_still_connected(self, event: RoleChanged) -> bool:
         """A log that hears of no leader says little while the leader of its term speaks on the task link: a node whose
         vote was taken away is not told so."""
         leader = self._watch.leader_id
@@ -183,7 +187,7 @@ class Voter:
             and leader is not None
             and event.term == self._watch.term
             and leader != self._mesh.node_id
-            and self._mesh.is_up(leader, LinkClass.TASK)
+            and self._mesh.is_up(leader, TrafficClass.TASK)
         )
 
     def _task_link_down(self, peer: str, reason: str) -> None:

@@ -19,12 +19,12 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from node.telemetry.histograms import Histogram
-from node.telemetry.metrics import OTHER, SERIES_MAX, Group, Metric
+from node.telemetry.metrics import OTHER, SERIES_MAX, Metric, MetricGroup
 
-Figures = Mapping[str, Any]
+MetricValues = Mapping[str, Any]
 
 
-def registry_of(groups: Iterable[Group], figures: Callable[[], Figures]) -> CollectorRegistry:
+def build_registry(groups: Iterable[MetricGroup], figures: Callable[[], MetricValues]) -> CollectorRegistry:
     """Everything that /metrics has: the tables, the process, the interpreter."""
     registry = CollectorRegistry()
     registry.register(NodeCollector(groups, figures))
@@ -37,7 +37,7 @@ def registry_of(groups: Iterable[Group], figures: Callable[[], Figures]) -> Coll
 class NodeCollector(Collector):
     """The tables filled with figures."""
 
-    def __init__(self, groups: Iterable[Group], figures: Callable[[], Figures]) -> None:
+    def __init__(self, groups: Iterable[MetricGroup], figures: Callable[[], MetricValues]) -> None:
         self._metrics = [metric for group in groups for metric in group.metrics]
         self._figures = figures
 
@@ -49,12 +49,12 @@ class NodeCollector(Collector):
         """All families that there are figures for."""
         figures = self._figures()
         for metric in self._metrics:
-            found = _at(figures, metric.path)
+            found = _value_at(figures, metric.path)
             if found is not None:
                 yield _family(metric, found)
 
 
-def _at(figures: Figures, path: str) -> Any:
+def _value_at(figures: MetricValues, path: str) -> Any:
     value: Any = figures
     for name in path.split("."):
         if not isinstance(value, Mapping) or name not in value:
@@ -99,6 +99,6 @@ def _series(metric: Metric, found: Any) -> list[tuple[list[str], Any]]:
 
 def _largest(found: Mapping[str, float]) -> dict[str, float]:
     ranked = sorted(found.items(), key=lambda item: (-item[1], item[0]))
-    kept = dict(ranked[: SERIES_MAX - 1])
-    kept[OTHER] = kept.get(OTHER, 0) + sum(value for _, value in ranked[SERIES_MAX - 1 :])
-    return kept
+    largest = dict(ranked[: SERIES_MAX - 1])
+    largest[OTHER] = largest.get(OTHER, 0) + sum(value for _, value in ranked[SERIES_MAX - 1 :])
+    return largest

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 # Seconds. Few, as each label value has all of them: a disk's sync is in the first ones, a long wait in the last.
-FAST: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0)
-TASKS: Final = (0.002, 0.005, 0.015, 0.05, 0.2, 1.0, 5.0, 30.0, 300.0)
+FAST_BUCKETS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0)
+TASK_BUCKETS: Final = (0.002, 0.005, 0.015, 0.05, 0.2, 1.0, 5.0, 30.0, 300.0)
 
 
 class Histogram:

@@ -11,7 +11,7 @@ import re
 from functools import lru_cache
 from typing import Final
 
-from workflow.steps import uris
+from node.language.steps import uris
 
 Attributes = dict[str, str | int]
 
@@ -21,7 +21,7 @@ _HIDDEN: Final = "REDACTED"
 _SECRET_NAME: Final = re.compile(
     "auth|code|credential|hmac|jwt|key|login|pass|pwd|secret|session|sig|ticket|token", re.IGNORECASE
 )
-_IS_LOGIN: Final = re.compile("hook|/v1/links/", re.IGNORECASE)
+_CAPABILITY_URL: Final = re.compile("hook|/v1/links/", re.IGNORECASE)
 """Whoever has such an address may post there: Slack's, Discord's, those of nodes."""
 _LONG_PART: Final = re.compile("(?<=/)[^/]{16,}")
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
@@ -51,12 +51,12 @@ def server_attributes(
         **_server(scheme, host),
     }
     if mark:
-        found["url.query"] = without_secrets(query)
+        found["url.query"] = redact_query(query)
     if client:
         found["client.address"] = client
     if user_agent:
         found["user_agent.original"] = user_agent
-    return _sendable(found)
+    return _sanitize(found)
 
 
 def client_attributes(
@@ -65,13 +65,13 @@ def client_attributes(
     """Of a request that was made. `status` 0: there was no answer; `redirects`: how many led to `url`."""
     parts = uris.split(url)
     user, at, host = (parts.authority or "").rpartition("@")
-    query = None if parts.query is None else without_secrets(parts.query)
+    query = None if parts.query is None else redact_query(parts.query)
     hidden = f"{_HIDDEN}:{_HIDDEN}@" if user and at else ""
-    path = _LONG_PART.sub(_HIDDEN, parts.path) if _IS_LOGIN.search(host + parts.path) else parts.path
-    told = parts._replace(authority=hidden + host, path=path, query=query, fragment=None)
+    path = _LONG_PART.sub(_HIDDEN, parts.path) if _CAPABILITY_URL.search(host + parts.path) else parts.path
+    redacted = parts._replace(authority=hidden + host, path=path, query=query, fragment=None)
     found: Attributes = {
         "http.request.method": method,
-        "url.full": uris.join(told),
+        "url.full": uris.join(redacted),
         **_server((parts.scheme or "").lower(), host),
     }
     if status:
@@ -80,10 +80,10 @@ def client_attributes(
         found["network.protocol.version"] = version
     if redirects:
         found["http.request.resend_count"] = redirects
-    return _sendable(found)
+    return _sanitize(found)
 
 
-def without_secrets(query: str) -> str:
+def redact_query(query: str) -> str:
     """The query with `REDACTED` in the place of what may be secret."""
     fields = [field.partition("=") for field in query.split("&")]
     return "&".join(
@@ -102,7 +102,7 @@ def _server(scheme: str, host: str) -> Attributes:
     return found if number is None else {**found, "server.port": number}
 
 
-def _sendable(found: Attributes) -> Attributes:
+def _sanitize(found: Attributes) -> Attributes:
     """Of a length to be kept, and as UTF-8 can carry it: headers and paths may have bytes that are none."""
     for name, value in found.items():
         if type(value) is str and (len(value) > TEXT_CHARS_MAX or not value.isascii()):

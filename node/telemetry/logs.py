@@ -22,9 +22,9 @@ LogLevel = Literal["debug", "info", "warning", "error"]
 
 # A field with a long value is cut: a line must stay a line.
 _value_chars_max: Final = 2000
-_OF_EVERY_RECORD: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+_STANDARD_ATTRIBUTES: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029]")
-_AS_A_RECORD: Final = re.compile(r"\n(?=\d)")
+_FAKE_RECORD_START: Final = re.compile(r"\n(?=\d)")
 
 
 def configure_logs(*, form: LogFormat, level: LogLevel, stream: TextIO | None = None) -> None:
@@ -37,16 +37,16 @@ def configure_logs(*, form: LogFormat, level: LogLevel, stream: TextIO | None = 
     logging.getLogger("asyncio").setLevel(logging.WARNING)
 
 
-def fields_of(record: logging.LogRecord) -> dict[str, Any]:
+def extra_fields_of(record: logging.LogRecord) -> dict[str, Any]:
     """What was passed as `extra`, without the event's name."""
     return {
-        name: _short(value)
+        name: _truncate(value)
         for name, value in vars(record).items()
-        if name not in _OF_EVERY_RECORD and name != "event"
+        if name not in _STANDARD_ATTRIBUTES and name != "event"
     }
 
 
-def _short(value: Any) -> Any:
+def _truncate(value: Any) -> Any:
     if isinstance(value, str) and len(value) > _value_chars_max:
         return value[:_value_chars_max] + "…"
     return value
@@ -62,7 +62,7 @@ class JsonFormatter(logging.Formatter):
             "level": record.levelname.lower(),
             "event": getattr(record, "event", record.name),
             "msg": record.getMessage(),
-            **fields_of(record),
+            **extra_fields_of(record),
         }
         if record.exc_info:
             document["traceback"] = self.formatException(record.exc_info)
@@ -77,14 +77,14 @@ class PlainFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """The line, without its end."""
         fields = "".join(
-            f"  {name}={value}" for name, value in fields_of(record).items() if value is not None
+            f"  {name}={value}" for name, value in extra_fields_of(record).items() if value is not None
         )
         level = record.levelname.lower()
         line = f"{_time_text(record.created, '%H:%M:%S')} {level:<7} {record.getMessage()}{fields}"
         if record.exc_info:
             line = f"{line}\n{self.formatException(record.exc_info)}"
-        return _AS_A_RECORD.sub("\n ", _CONTROL.sub(lambda found: ascii(found[0])[1:-1], line))
+        return _FAKE_RECORD_START.sub("\n ", _CONTROL.sub(lambda found: ascii(found[0])[1:-1], line))
 
 
-def _time_text(moment: float, form: str) -> str:
-    return f"{time.strftime(form, time.gmtime(moment))}.{int(moment * 1000) % 1000:03d}"
+def _time_text(timestamp: float, form: str) -> str:
+    return f"{time.strftime(form, time.gmtime(timestamp))}.{int(timestamp * 1000) % 1000:03d}"

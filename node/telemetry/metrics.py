@@ -16,7 +16,7 @@ SERIES_MAX: Final = 100
 OTHER: Final = "other"
 
 Kind = Literal["gauge", "counter", "histogram", "summary", "info"]
-Teller = Literal["node", "voter", "leader"]
+MetricScope = Literal["node", "voter", "leader"]
 """Who has it: every node about itself; all that hold the log, the same as far as they have applied; the leader."""
 
 
@@ -26,7 +26,7 @@ class Metric:
 
     name: str
     kind: Kind
-    teller: Teller
+    scope: MetricScope
     help: str
     path: str
     """Keys, with dots between them."""
@@ -46,20 +46,20 @@ class Metric:
 
 
 @dataclass(frozen=True, slots=True)
-class Group:
+class MetricGroup:
     """Metrics that are read together."""
 
     title: str
     metrics: tuple[Metric, ...]
 
 
-ENDINGS: Final = ("completed", "failed", "cancelled", "terminated")
+FINAL_STATUSES: Final = ("completed", "failed", "cancelled", "terminated")
 LIVE: Final = ("queued", "running", "waiting", "paused", "cancelling")
 OUTCOMES: Final = ("completed", "failed", "timeout", "cancelled", "lost")
-LETTER_CHANGES: Final = ("made", "redriven", "resolved", "purged", "expired", "dropped", "refused")
+DEAD_LETTER_CHANGES: Final = ("made", "redriven", "resolved", "purged", "expired", "dropped", "refused")
 
 GROUPS: Final = (
-    Group(
+    MetricGroup(
         "Executions",
         (
             Metric(
@@ -99,7 +99,7 @@ GROUPS: Final = (
                 "Executions that ended while this node led.",
                 "executions_ended_here",
                 ("status",),
-                ENDINGS,
+                FINAL_STATUSES,
             ),
             Metric(
                 "thaiyyal_starts",
@@ -148,7 +148,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "Queues and steps",
         (
             Metric(
@@ -249,7 +249,7 @@ GROUPS: Final = (
                 "What became of dead letters.",
                 "dead_letters.changes",
                 ("change",),
-                LETTER_CHANGES,
+                DEAD_LETTER_CHANGES,
             ),
             Metric(
                 "thaiyyal_steps_paused",
@@ -279,7 +279,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "Workers",
         (
             Metric(
@@ -348,7 +348,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "The log",
         (
             Metric("thaiyyal_leader", "gauge", "voter", "1 on the node that leads.", "raft.leads"),
@@ -456,7 +456,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "Disk",
         (
             Metric(
@@ -477,7 +477,7 @@ GROUPS: Final = (
             Metric("thaiyyal_disk_size_bytes", "gauge", "node", "Size of that disk.", "disk.size"),
         ),
     ),
-    Group(
+    MetricGroup(
         "Payloads",
         (
             Metric(
@@ -507,7 +507,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "Members and links",
         (
             Metric(
@@ -559,7 +559,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "API",
         (
             Metric("thaiyyal_api_connections", "gauge", "node", "Open connections.", "api.connections"),
@@ -582,7 +582,7 @@ GROUPS: Final = (
             ),
         ),
     ),
-    Group(
+    MetricGroup(
         "The process",
         (
             Metric("thaiyyal_node", "info", "node", "Who this node is: version, node_id, role.", "node"),

@@ -26,7 +26,7 @@ from opentelemetry.proto.common.v1.common_pb2 import InstrumentationScope
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1 import trace_pb2
 
-from workflow.steps.retry_after import retry_after_s
+from node.language.steps.retry_after import retry_after_s
 
 Kind = Literal["internal", "server", "client"]
 _KINDS: Final[dict[Kind, Any]] = {
@@ -34,18 +34,18 @@ _KINDS: Final[dict[Kind, Any]] = {
     "server": trace_pb2.Span.SPAN_KIND_SERVER,
     "client": trace_pb2.Span.SPAN_KIND_CLIENT,
 }
-_AT_ONCE: Final = 64
+_ENCODE_BATCH: Final = 64
 """Spans that are encoded in one turn of the loop: half a millisecond."""
-_AGAIN: Final = frozenset({429, 502, 503, 504})
+_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
 """Statuses after which the standard wants another try; all others are final."""
 _PAUSE_S: Final = 1.0  # before the second try, then twice as long each time
-REST_S_MAX: Final = 300.0
+RETRY_AFTER_S_MAX: Final = 300.0
 """A collector may ask to be left alone for so long; spans wait in the queue meanwhile."""
-_ANSWER_BYTES_MAX: Final = 64 * 1024
+_RESPONSE_BYTES_MAX: Final = 64 * 1024
 _PROBLEM_CHARS_MAX: Final = 500
 
 
-class Span(NamedTuple):
+class TraceSpan(NamedTuple):
     """Something that has ended. Ids are hex digits, times Unix seconds; `links` are spans of the same trace."""
 
     name: str
@@ -61,16 +61,16 @@ class Span(NamedTuple):
     state: str  # `tracestate`
 
 
-class Answer(NamedTuple):
+class SpanExportResult(NamedTuple):
     """What a collector says of a batch: how many spans it `refused`, and why ("": nothing to tell). With `rest_s` the
     batch is to come again, after so long and not before."""
 
     problem: str
     refused: int
-    rest_s: float = 0.0
+    wait_s: float = 0.0
 
 
-class Collector:
+class OtlpExporter:
     """Somebody who takes spans. What it needs beside its address comes from the standard's variables."""
 
     def __init__(self, endpoint: str, identity: Mapping[str, str], timeout_s: float) -> None:
@@ -78,56 +78,56 @@ class Collector:
         self._url = endpoint.rstrip("/") + "/v1/traces"
         self._timeout_s = timeout_s
         self._resource = Resource()
-        _describe(self._resource.attributes, identity)
+        _add_attributes(self._resource.attributes, identity)
         self._scope = InstrumentationScope(name="thaiyyal-node", version=identity.get("service.version", ""))
         self._headers = {"Content-Type": "application/x-protobuf", **_headers(_variable("HEADERS"))}
         certificate = _variable("CERTIFICATE")
         self._tls = ssl.create_default_context(cafile=certificate) if certificate else True
         self._session: aiohttp.ClientSession | None = None
 
-    async def take(self, spans: Sequence[Span]) -> Answer:
+    async def export(self, spans: Sequence[TraceSpan]) -> SpanExportResult:
         """What it says of them. Cancelled, it may have taken them: they then have the same ids again."""
         parts = []
-        for start in range(0, len(spans), _AT_ONCE):
-            parts.append(self.encode(spans[start : start + _AT_ONCE]))
+        for start in range(0, len(spans), _ENCODE_BATCH):
+            parts.append(self.encode(spans[start : start + _ENCODE_BATCH]))
             await asyncio.sleep(0)
         body = b"".join(parts)  # protobuf: messages behind each other are their union
         pause_s = _PAUSE_S
-        answer = Answer("it does not answer", len(spans))
+        result = SpanExportResult("it does not answer", len(spans))
         deadline = asyncio.get_running_loop().time() + self._timeout_s
         try:
             async with asyncio.timeout_at(deadline):
                 while True:
-                    answer, is_final = await self._post(body, len(spans))
+                    result, is_final = await self._post(body, len(spans))
                     if is_final:
-                        return answer
-                    if answer.rest_s > deadline - asyncio.get_running_loop().time():
-                        return answer
+                        return result
+                    if result.wait_s > deadline - asyncio.get_running_loop().time():
+                        return result
                     spread_s = pause_s * random.uniform(0.8, 1.2)  # noqa: S311 - no secret
-                    await asyncio.sleep(max(spread_s, answer.rest_s))
+                    await asyncio.sleep(max(spread_s, result.wait_s))
                     pause_s *= 2
         except TimeoutError:
-            return answer._replace(rest_s=0.0)
+            return result._replace(wait_s=0.0)
 
-    async def _post(self, body: bytes, count: int) -> tuple[Answer, bool]:
+    async def _post(self, body: bytes, count: int) -> tuple[SpanExportResult, bool]:
         """What it says, and whether another try is of no use."""
         if self._session is None:
             self._session = aiohttp.ClientSession(trust_env=True)
         try:
             async with self._session.post(
                 self._url, data=body, headers=self._headers, ssl=self._tls, allow_redirects=False
-            ) as answer:
-                if answer.status < 300:
-                    return _refused_in_part(await answer.content.read(_ANSWER_BYTES_MAX)), True
-                problem = f"it answers with status {answer.status}"
-                if answer.status not in _AGAIN:
-                    return Answer(problem, count), True
-                rest_s = min(retry_after_s(answer.headers, lambda: datetime.now(UTC)), REST_S_MAX)
-                return Answer(problem, count, rest_s), False
+            ) as response:
+                if response.status < 300:
+                    return _parse_partial_success(await response.content.read(_RESPONSE_BYTES_MAX)), True
+                problem = f"it answers with status {response.status}"
+                if response.status not in _RETRYABLE_STATUSES:
+                    return SpanExportResult(problem, count), True
+                wait_s = min(retry_after_s(response.headers, lambda: datetime.now(UTC)), RETRY_AFTER_S_MAX)
+                return SpanExportResult(problem, count, wait_s), False
         except (aiohttp.ClientError, OSError) as error:
-            return Answer(str(error) or type(error).__name__, count), False
+            return SpanExportResult(str(error) or type(error).__name__, count), False
 
-    def encode(self, spans: Sequence[Span]) -> bytes:
+    def encode(self, spans: Sequence[TraceSpan]) -> bytes:
         """An ExportTraceServiceRequest."""
         request = ExportTraceServiceRequest()
         scope_spans = request.resource_spans.add(resource=self._resource).scope_spans.add(scope=self._scope)
@@ -145,7 +145,7 @@ class Collector:
             )
             if parent_id is not None:
                 span.parent_span_id = bytes.fromhex(parent_id)
-            _describe(span.attributes, attributes)
+            _add_attributes(span.attributes, attributes)
             for link in links:
                 span.links.add(trace_id=trace, span_id=bytes.fromhex(link))
             if error:
@@ -161,16 +161,16 @@ class Collector:
             await self._session.close()
 
 
-def _refused_in_part(body: bytes) -> Answer:
+def _parse_partial_success(body: bytes) -> SpanExportResult:
     """Of an answer that is a success: `partial_success` names what was not taken, or warns."""
     try:
         partly = ExportTraceServiceResponse.FromString(body).partial_success
     except DecodeError:  # some answer in JSON, or with a page of a proxy: the status counts
-        return Answer("", 0)
-    return Answer(partly.error_message[:_PROBLEM_CHARS_MAX], max(0, partly.rejected_spans))
+        return SpanExportResult("", 0)
+    return SpanExportResult(partly.error_message[:_PROBLEM_CHARS_MAX], max(0, partly.rejected_spans))
 
 
-def _describe(pairs: Any, attributes: Mapping[str, Any]) -> None:
+def _add_attributes(pairs: Any, attributes: Mapping[str, Any]) -> None:
     """Write texts and integers, which are all that we tell."""
     for key, value in attributes.items():
         if type(value) is str:

@@ -21,7 +21,7 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from workflow.messages import Task
+from node.language.messages import Task
 
 STATE_CHARS_MAX: Final = 512
 """Of a `tracestate` that are passed on, which is as many as the standard wants at least."""
@@ -38,7 +38,7 @@ current_trace: ContextVar[str] = ContextVar("current_trace", default="")
 """The trace of the API request that is being answered; "": it is not traced."""
 
 
-class Trace(NamedTuple):
+class TraceParent(NamedTuple):
     """What a `traceparent` says."""
 
     trace_id: str
@@ -46,12 +46,12 @@ class Trace(NamedTuple):
     sampled: bool
 
 
-def parse(text: str) -> Trace | None:
+def parse(text: str) -> TraceParent | None:
     """None for what is no `traceparent`. Later versions are read as far as this one goes, as the standard wants."""
     found = _TRACEPARENT.fullmatch(text)
     if found is None or (found[4] and text.startswith("00")):
         return None
-    return Trace(found[1], found[2], bool(int(found[3], 16) & 1))
+    return TraceParent(found[1], found[2], bool(int(found[3], 16) & 1))
 
 
 def parse_state(lines: Sequence[str]) -> str:
@@ -67,23 +67,23 @@ def parse_state(lines: Sequence[str]) -> str:
     return state
 
 
-def from_outside(text: str, *, with_state: bool) -> str:
+def normalize_trace(text: str, *, with_state: bool) -> str:
     """A trace that another node has sent, as this version writes it; "" for what is none. `with_state`: whoever reads
     it knows what stands behind (feature level 2)."""
     found = parse(text) if text else None
     if found is None:
         return ""
     state = parse_state([text[56:]]) if with_state and text.startswith(_WITH_STATE) else ""
-    return trace_of(found.trace_id, found.parent_id, sampled=found.sampled, state=state)
+    return format_trace(found.trace_id, found.parent_id, sampled=found.sampled, state=state)
 
 
-def trace_of(trace_id: str, span_id: str, *, sampled: bool, state: str = "") -> str:
+def format_trace(trace_id: str, span_id: str, *, sampled: bool, state: str = "") -> str:
     """For whoever comes next."""
     text = f"{trace_id}-{span_id}-{'01' if sampled else '00'}"
     return f"{_WITH_STATE}-{text}-{state}" if state else f"00-{text}"
 
 
-def below(trace: str, span_id: str) -> str:
+def with_parent_span(trace: str, span_id: str) -> str:
     """The same trace, with another parent."""
     return f"{trace[:36]}{span_id}{trace[52:]}"
 
@@ -120,7 +120,7 @@ def task_span(task: Task, attempt: int | None = None) -> str:
     return span_id_of("task", task.execution_id, task.segment, task.path, number)
 
 
-def rounds_span(execution_id: str, path: tuple[int, ...], body: int) -> str:
+def loop_span(execution_id: str, path: tuple[int, ...], body: int) -> str:
     """Of the attempt that began the rounds of a loop: what runs in them is linked with it."""
     return span_id_of("rounds", execution_id, path, body)
 

@@ -17,15 +17,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from node import clocks
 from node.errors import RequestInvalid
-from node.telemetry.trace_ids import is_sampled, parse, parse_state, trace_of, tracestate
+from node.telemetry.trace_ids import format_trace, is_sampled, parse, parse_state, tracestate
 
 if TYPE_CHECKING:
-    from node.telemetry.otlp import Answer, Kind, Span
+    from node.telemetry.otlp import Kind, SpanExportResult, TraceSpan
 
 log = logging.getLogger(__name__)
 
 TRACE_SAMPLE: Final = 0.1
-COMPLAINT_INTERVAL_S: Final = 60.0
+WARNING_INTERVAL_S: Final = 60.0
 """Between two lines in the log of one kind about a collector."""
 BATCH_MAX: Final = 2048
 """Spans in one request to the collector, some 200 bytes each: the request costs as much as 300 of them."""
@@ -50,7 +50,7 @@ class TraceSettings:
 class RequestTrace(NamedTuple):
     """`below`: the trace of what follows from the request."""
 
-    below: str
+    child_trace: str
     span_id: str
     caller_span_id: str | None
 
@@ -65,24 +65,24 @@ class Tracer:
     def __init__(self, settings: TraceSettings, identity: Mapping[str, str]) -> None:
         """`identity`: attributes of this node. Raises TracingUnavailable."""
         try:
-            from node.telemetry.otlp import Collector, Span
+            from node.telemetry.otlp import OtlpExporter, TraceSpan
         except ImportError as error:
             raise TracingUnavailable(
                 f"--otlp needs OpenTelemetry, which is not installed ({error}): "
                 "thaiyyal-node python -m pip install 'thaiyyal-node[otel]'"
             ) from error
-        self._span = Span
-        self._collector = Collector(settings.endpoint, identity, settings.export_timeout_s)
+        self._span = TraceSpan
+        self._exporter = OtlpExporter(settings.endpoint, identity, settings.export_timeout_s)
         self._sample = settings.sample
         self._queue_max = settings.queue_max
-        self._queue: deque[Span] = deque()
+        self._queue: deque[TraceSpan] = deque()
         self._rng = random.Random()  # noqa: S311 - ids of traces are no secrets, and the system's cost a call each
-        self._said_at: dict[str, float] = {}
-        self._rest_until = float("-inf")
+        self._warned_at: dict[str, float] = {}
+        self._paused_until = float("-inf")
         self.spans_total = 0
         self.dropped_total = 0
 
-    def begin(self, incoming: str | None, state: Sequence[str] = ()) -> RequestTrace | None:
+    def start_request(self, incoming: str | None, state: Sequence[str] = ()) -> RequestTrace | None:
         """The trace of a request with these headers, `traceparent` and `tracestate`; None: it has none. The caller's
         decision counts, if there is one: an unsampled trace is passed on, and told by nobody here."""
         caller = parse(incoming) if incoming else None
@@ -90,11 +90,11 @@ class Tracer:
             return None
         span_id = self._new_id(64)
         if caller is not None:
-            trace = trace_of(
+            trace = format_trace(
                 caller.trace_id, span_id, sampled=caller.sampled, state=parse_state(state) if state else ""
             )
             return RequestTrace(trace, span_id, caller.parent_id)
-        return RequestTrace(trace_of(self._new_id(128), span_id, sampled=True), span_id, None)
+        return RequestTrace(format_trace(self._new_id(128), span_id, sampled=True), span_id, None)
 
     def _new_id(self, bits: int) -> str:
         return f"{self._rng.getrandbits(bits) or 1:0{bits // 4}x}"
@@ -122,13 +122,13 @@ class Tracer:
         if len(self._queue) >= self._queue_max:
             self.dropped_total += 1
             return
-        above = trace[36:52] if parent_id == "" else parent_id
+        parent = trace[36:52] if parent_id == "" else parent_id
         self._queue.append(
             self._span(
                 name,
                 trace[3:35],
                 span_id,
-                above,
+                parent,
                 start,
                 end,
                 kind,
@@ -151,28 +151,28 @@ class Tracer:
 
     async def _send(self) -> None:
         queue = self._queue
-        while queue and clocks.elapsed() >= self._rest_until:
+        while queue and clocks.elapsed() >= self._paused_until:
             spans = list(islice(queue, BATCH_MAX))
-            answer = await self._collector.take(spans)
-            if answer.rest_s:
-                self._rest_until = clocks.elapsed() + answer.rest_s
-                self._say("tracing.wait", "the collector asks to be left alone; traces wait", answer)
+            result = await self._exporter.export(spans)
+            if result.wait_s:
+                self._paused_until = clocks.elapsed() + result.wait_s
+                self._warn("tracing.wait", "the collector asks to be left alone; traces wait", result)
                 return
             for _ in spans:  # only now: a stop in between sends them again
                 queue.popleft()
-            self.dropped_total += answer.refused
-            if answer.refused >= len(spans):
+            self.dropped_total += result.refused
+            if result.refused >= len(spans):
                 text = "the collector takes no traces; they are dropped, and nothing else is affected"
-                self._say("tracing.not_exported", text, answer)
-            elif answer.refused or answer.problem:
-                self._say("tracing.partly_refused", "the collector does not take every trace", answer)
+                self._warn("tracing.not_exported", text, result)
+            elif result.refused or result.problem:
+                self._warn("tracing.partly_refused", "the collector does not take every trace", result)
 
-    def _say(self, event: str, text: str, answer: Answer) -> None:
+    def _warn(self, event: str, text: str, result: SpanExportResult) -> None:
         now = clocks.elapsed()
-        if now - self._said_at.get(event, float("-inf")) > COMPLAINT_INTERVAL_S:
-            self._said_at[event] = now
-            fields = {"spans": self.dropped_total, "refused": answer.refused, "wait_s": answer.rest_s}
-            log.warning(text, extra={"event": event, "error": answer.problem, **fields})
+        if now - self._warned_at.get(event, float("-inf")) > WARNING_INTERVAL_S:
+            self._warned_at[event] = now
+            fields = {"spans": self.dropped_total, "refused": result.refused, "wait_s": result.wait_s}
+            log.warning(text, extra={"event": event, "error": result.problem, **fields})
 
     async def close(self, timeout_s: float) -> None:
         """When `run` has ended: send what waits, for so long at the most."""
@@ -182,7 +182,7 @@ class Tracer:
         except TimeoutError:
             pass  # told below, as what waits because the collector wants it to
         finally:
-            await self._collector.close()
+            await self._exporter.close()
         if self._queue:
             fields = {"event": "tracing.not_sent", "spans": len(self._queue)}
             log.warning("the last traces are dropped", extra=fields)

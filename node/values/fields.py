@@ -22,31 +22,31 @@ BigValue = Annotated[bytes, _BIG]
 Plain = Annotated[bytes, _PLAIN]
 """What everybody may read who sees the message: definitions, hashes, records."""
 
-Swap = Callable[[bytes, bool], bytes]
+ValueTransform = Callable[[bytes, bool], bytes]
 """(a value, may it have any size?) -> what takes its place."""
-Mapper = Callable[[Any, Swap], Any]
+ValueMapper = Callable[[Any, ValueTransform], Any]
 
 
 @cache
-def mapper_of(kind: Any) -> Mapper | None:
+def mapper_of(kind: Any) -> ValueMapper | None:
     """Puts others in the place of all values in a thing of this type, in an order that stays the same. None: it never
     has any. Raises TypeError, which names it, for a field of `bytes` that does not say what they are."""
-    return _mapper(kind, getattr(kind, "__name__", str(kind)))
+    return _build_mapper(kind, getattr(kind, "__name__", str(kind)))
 
 
-def values_in(found: Any, mapper: Mapper) -> list[tuple[bytes, bool]]:
+def values_in(found: Any, mapper: ValueMapper) -> list[tuple[bytes, bool]]:
     """The values in a thing, in the order of its mapper, each with whether it may have any size."""
     values: list[tuple[bytes, bool]] = []
 
-    def note(value: bytes, is_big: bool) -> bytes:
+    def collect(value: bytes, is_big: bool) -> bytes:
         values.append((value, is_big))
         return value
 
-    mapper(found, note)
+    mapper(found, collect)
     return values
 
 
-def _mapper(kind: Any, where: str) -> Mapper | None:
+def _build_mapper(kind: Any, where: str) -> ValueMapper | None:
     origin, parts = get_origin(kind), get_args(kind)
     if kind is bytes:
         raise TypeError(
@@ -57,10 +57,14 @@ def _mapper(kind: Any, where: str) -> Mapper | None:
         return None if _PLAIN in parts else lambda found, by: by(found, is_big)
     if isinstance(kind, type) and issubclass(kind, Struct):
         hints = get_type_hints(kind, include_extras=True)
-        fields = {name: _mapper(hints[name], f"{kind.__name__}.{name}") for name in kind.__struct_fields__}
+        fields = {
+            name: _build_mapper(hints[name], f"{kind.__name__}.{name}") for name in kind.__struct_fields__
+        }
         inner = {name: mapper for name, mapper in fields.items() if mapper is not None}
-        return _of_fields(inner) if inner else None
-    found = {_class_of(part): mapper for part in parts if (mapper := _mapper(part, where)) is not None}
+        return _struct_mapper(inner) if inner else None
+    found = {
+        _runtime_class(part): mapper for part in parts if (mapper := _build_mapper(part, where)) is not None
+    }
     if not found:
         return None
     if origin is list:
@@ -74,12 +78,12 @@ def _mapper(kind: Any, where: str) -> Mapper | None:
     return lambda one, by: found[type(one)](one, by) if type(one) in found else one
 
 
-def _of_fields(fields: dict[str, Mapper]) -> Mapper:
+def _struct_mapper(fields: dict[str, ValueMapper]) -> ValueMapper:
     return lambda found, by: replace(
         found, **{name: mapper(getattr(found, name), by) for name, mapper in fields.items()}
     )
 
 
-def _class_of(kind: Any) -> Any:
+def _runtime_class(kind: Any) -> Any:
     """What `type()` says of a thing of this type."""
     return bytes if get_origin(kind) is Annotated else get_origin(kind) or kind

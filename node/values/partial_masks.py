@@ -9,9 +9,9 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
+from node.values.encrypted_format import ENCRYPTED_TEXT_MARKER
+from node.values.encryption import Encryptor
 from node.values.references import text_element, text_of_element
-from node.values.sealed import TEXT_MARK
-from node.values.sealing import Seals
 
 parts_max: Final = 64
 """A text with more parts is encrypted as a whole, because each encrypted part adds about 100 characters."""
@@ -31,11 +31,11 @@ _STATUS_BY_CODE: Final = {
 }
 
 
-class Part(NamedTuple):
+class MaskableTextPart(NamedTuple):
     """A part of a text. `sealer` encrypts it, and is None if the part has no personal data."""
 
     text: str
-    sealer: Seals | None = None
+    encryptor: Encryptor | None = None
 
 
 def status_words(message: str, code: str) -> str:
@@ -45,47 +45,61 @@ def status_words(message: str, code: str) -> str:
     return found[1] if found else ""
 
 
-def status_parts(message: str, code: str, sealer: Seals) -> list[Part]:
+def status_parts(message: str, code: str, encryptor: Encryptor) -> list[MaskableTextPart]:
     """Split an error message so that only the words that name its HTTP status stay readable."""
     status = status_words(message, code)
     if not status:
-        return [Part(message, sealer)]
+        return [MaskableTextPart(message, encryptor)]
     before, _, after = message.partition(status)
-    return [part for part in (Part(before, sealer), Part(status), Part(after, sealer)) if part.text]
+    return [
+        part
+        for part in (
+            MaskableTextPart(before, encryptor),
+            MaskableTextPart(status),
+            MaskableTextPart(after, encryptor),
+        )
+        if part.text
+    ]
 
 
-class PartialSealer(Seals):
+class PartialEncryptor(Encryptor):
     """Encrypts each part of a text with the keys of that part.
 
     `split` returns the parts of a text, or None if they are unknown. `whole` then encrypts the text, as it does every
     value that is not a string. `plain` is for parts without personal data, which a tenant may encrypt at rest.
     """
 
-    def __init__(self, whole: Seals, plain: Seals, split: Callable[[str], Sequence[Part] | None]) -> None:
+    def __init__(
+        self, whole: Encryptor, plain: Encryptor, split: Callable[[str], Sequence[MaskableTextPart] | None]
+    ) -> None:
         self._whole = whole
         self._plain = plain
         self._split = split
 
-    def seal(self, value: bytes) -> bytes:
+    def encrypt(self, value: bytes) -> bytes:
         """Encrypt an encoded value. Only a string is split."""
         text = text_of_element(value) if len(value) <= value_bytes_max else None
         parts = None if text is None else self._parts_of(text)
         if parts is None:
-            return self._whole.seal(value)
-        if not any(part.sealer for part in parts):
-            return self._plain.seal(value)
-        return text_element(self._joined(parts, "", []))  # No hash of the text may outlive an erasure.
+            return self._whole.encrypt(value)
+        if not any(part.encryptor for part in parts):
+            return self._plain.encrypt(value)
+        return text_element(self._encrypt_parts(parts, "", []))  # No hash of the text may outlive an erasure.
 
-    def seal_text(self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str) -> str:
+    def encrypt_text(
+        self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str
+    ) -> str:
         """Encrypt a message. Its `phrases` and its hash are those of the whole message, not of a part."""
         parts = self._parts_of(text)
         if parts is None:
-            return self._whole.seal_text(text, phrases=phrases, like=like)
-        if not any(part.sealer for part in parts):
-            return self._plain.seal_text(text, phrases=phrases, like=like)
-        return self._joined(parts, like(text), [phrase for phrase in phrases if phrase and phrase in text])
+            return self._whole.encrypt_text(text, phrases=phrases, like=like)
+        if not any(part.encryptor for part in parts):
+            return self._plain.encrypt_text(text, phrases=phrases, like=like)
+        return self._encrypt_parts(
+            parts, like(text), [phrase for phrase in phrases if phrase and phrase in text]
+        )
 
-    def _parts_of(self, text: str) -> Sequence[Part] | None:
+    def _parts_of(self, text: str) -> Sequence[MaskableTextPart] | None:
         """Return the parts, or None if the text must be encrypted as a whole.
 
         The parts no longer add up to a text from which a secret was redacted.
@@ -93,19 +107,19 @@ class PartialSealer(Seals):
         parts = self._split(text)
         if parts is None or len(parts) > parts_max or "".join([part.text for part in parts]) != text:
             return None
-        readable = "".join([part.text for part in parts if part.sealer is None])
-        return parts if readable and TEXT_MARK not in readable else None
+        readable = "".join([part.text for part in parts if part.encryptor is None])
+        return parts if readable and ENCRYPTED_TEXT_MARKER not in readable else None
 
-    def _joined(self, parts: Sequence[Part], compared: str, phrases: list[str]) -> str:
+    def _encrypt_parts(self, parts: Sequence[MaskableTextPart], compared: str, phrases: list[str]) -> str:
         texts, readable = [], ""
-        for text, sealer in parts:
-            if sealer is None:
+        for text, encryptor in parts:
+            if encryptor is None:
                 readable += text
                 continue
             if readable:
-                texts.append(self._plain.seal_part(readable, compared, []))
-            texts.append(sealer.seal_part(text, compared, phrases))
+                texts.append(self._plain.encrypt_part(readable, compared, []))
+            texts.append(encryptor.encrypt_part(text, compared, phrases))
             readable, phrases = "", []
         if readable:
-            texts.append(self._plain.seal_part(readable, compared, []))
+            texts.append(self._plain.encrypt_part(readable, compared, []))
         return "".join(texts)

@@ -16,47 +16,57 @@ from functools import lru_cache
 from typing import Final
 
 from node.errors import Problem, RequestInvalid
+from node.language import codec
+from node.language.v2.expressions.functions import text_of
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import (
+    ExpressionError,
+    ExpressionScope,
+    emulate_release_0_1,
+    emulate_release_0_2,
+)
+from node.language.values import Value
+from node.values.encrypted_format import blank_opaque_values, is_opaque
 from node.values.references import ReferenceInvalid, fields_of, object_of
-from node.values.sealed import blanked, is_opaque
-from workflow import codec
-from workflow.level2.functions import text_of
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import ExpressionError, Scope, as_before, as_in_0_2
-from workflow.values import Value
 
 KEYS_WORK_MAX: Final = 100_000
 """`Scope.work_left` for all keys of an execution: some 0.1 s, and three times what inputs in the log can hold."""
 KEY_CHARS_MAX = 200
-DRAW: Final = "#"
+ROUTING_KEY_PREFIX: Final = "#"
 """Before the input that a release draws by, where that is asked for beside the keys of policies."""
 
 
-class KeyInvalid(ValueError):
+class PolicyKeyInvalid(ValueError):
     """An expression gives no key for these inputs; the text names it."""
 
 
-def keys_of(expressions: Sequence[str], context: bytes | None, tenant: str, execution_id: str) -> list[str]:
+def compute_policy_keys(
+    expressions: Sequence[str], context: bytes | None, tenant: str, execution_id: str
+) -> list[str]:
     """The key of each expression. Raises KeyInvalid."""
     inputs = codec.decode(context) if context is not None else {}
-    scope = Scope({"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}})
+    scope = ExpressionScope({"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}})
     scope.work_left = KEYS_WORK_MAX
-    return [_drawn_by(text, inputs) if text[:1] == DRAW else _key_of(text, scope) for text in expressions]
+    return [
+        _routing_key_at(text, inputs) if text[:1] == ROUTING_KEY_PREFIX else _evaluate_key(text, scope)
+        for text in expressions
+    ]
 
 
-def keys_of_items(
+def compute_item_keys(
     expressions: Sequence[str], items: Sequence[bytes], inputs: Value, tenant: str, execution_id: str
 ) -> dict[str, list[str]]:
     """Return the key of each of a `Spawn`'s items, by expression. Raises KeyInvalid, which quotes no value."""
     keys: dict[str, list[str]] = {text: [] for text in expressions}
     names: dict[str, Value] = {"inputs": inputs, "tenant": tenant, "execution": {"id": execution_id}}
     for index, encoded in enumerate(items):
-        scope = Scope({**names, "item": codec.decode(encoded)["item"]})
+        scope = ExpressionScope({**names, "item": codec.decode(encoded)["item"]})
         scope.work_left = KEYS_WORK_MAX
         for text in expressions:
             try:
-                keys[text].append(_key_of(text, scope))
-            except KeyInvalid:
-                raise KeyInvalid(
+                keys[text].append(_evaluate_key(text, scope))
+            except PolicyKeyInvalid:
+                raise PolicyKeyInvalid(
                     f"policy key {text!r} cannot be computed for item {index}: it must return a string of at most "
                     f"{KEY_CHARS_MAX} characters, a number or a boolean; use ?? to give it a default"
                 ) from None
@@ -70,46 +80,48 @@ def masked_item_keys(
     return keys and {text: [mask(text, key) for key in values] for text, values in keys.items()}
 
 
-def draw_key(path: str, context: bytes | None) -> str:
+def compute_routing_key(path: str, context: bytes | None) -> str:
     """What encoded inputs have at `inputs.customer`. "" for what is no key, or is stored apart: a release refuses no
     start."""
     if context is None:
         return ""
     try:
-        return _drawn_by(path, codec.decode(blanked(context) if is_opaque(context) else context))
+        return _routing_key_at(
+            path, codec.decode(blank_opaque_values(context) if is_opaque(context) else context)
+        )
     except (codec.CodecError, ReferenceInvalid):
         return ""
 
 
 @lru_cache(maxsize=1024)
-def fields_named(path: str) -> tuple[str, ...]:
+def split_input_path(path: str) -> tuple[str, ...]:
     """Of `inputs.order["shop-id"]`: order, shop-id."""
     return tuple(re.findall(r'[^.\[\]"]+', path)[1:])
 
 
-def _drawn_by(path: str, value: Value) -> str:
-    for name in fields_named(path):
+def _routing_key_at(path: str, value: Value) -> str:
+    for name in split_input_path(path):
         value = value.get(name) if type(value) is dict else None
     key = value if type(value) is str else text_of(value) if type(value) in (float, int, bool) else ""
     return key if len(key) <= KEY_CHARS_MAX else ""
 
 
-def _key_of(text: str, scope: Scope) -> str:
+def _evaluate_key(text: str, scope: ExpressionScope) -> str:
     try:
         compiled = compile_expression(text)
-        if any(call.has_zone() or (as_before.get() and call.is_newer()) for call in compiled.calls):
+        if any(call.has_zone() or (emulate_release_0_1.get() and call.is_newer()) for call in compiled.calls):
             raise ExpressionError(f"a function in {text!r} is not for keys")
         value = compiled.evaluate(scope)
         key = "" if value is None or isinstance(value, dict | list) else text_of(value)
         key.encode()  # raises for half a character, which no store takes
     except ExpressionError as error:
-        raise KeyInvalid(f"policy key: {error}") from None
+        raise PolicyKeyInvalid(f"policy key: {error}") from None
     except Exception as error:  # every voter would meet it, and again after each restart
-        raise KeyInvalid(f"policy key {text!r} fails: {type(error).__name__}: {error}") from error
+        raise PolicyKeyInvalid(f"policy key {text!r} fails: {type(error).__name__}: {error}") from error
     if value is None or isinstance(value, dict | list):
-        raise KeyInvalid(f"policy key {text!r} gives no text, number or truth value")
+        raise PolicyKeyInvalid(f"policy key {text!r} gives no text, number or truth value")
     if len(key) > KEY_CHARS_MAX:
-        raise KeyInvalid(f"policy key {text!r} gives {len(key)} characters (limit: {KEY_CHARS_MAX})")
+        raise PolicyKeyInvalid(f"policy key {text!r} gives {len(key)} characters (limit: {KEY_CHARS_MAX})")
     return key
 
 
@@ -121,26 +133,26 @@ KEY_FAILED: Final = "key_failed"
 """The answer to a sender who has said that one of them gives none. Only that sender knows why."""
 
 
-def failing_keys(asked: RequestInvalid, context: bytes | None, tenant: str, execution_id: str) -> set[str]:
+def failing_keys(error: RequestInvalid, context: bytes | None, tenant: str, execution_id: str) -> set[str]:
     """For `has_failed`: those that were asked for, and give no key of these inputs with their defaults."""
     failing = set()
-    for text in missing_keys(asked) or ():
+    for text in missing_keys(error) or ():
         try:
-            keys_of([text], context, tenant, execution_id)
-        except KeyInvalid:
-            failing.add(_failure(text, defaults_needed(asked)))
+            compute_policy_keys([text], context, tenant, execution_id)
+        except PolicyKeyInvalid:
+            failing.add(_failure_id(text, defaults_needed(error)))
     return failing
 
 
-def has_failed(
+def has_failed_key(
     expressions: Sequence[str], failed: Sequence[str], inputs: bytes | None, bound: bytes | None
 ) -> bool:
     """Has the sender of sealed inputs found that one of these gives no key, with the defaults that `bound` has?"""
     defaults = _defaults_in(bound, inputs)
-    return any(_failure(text, defaults) in failed for text in expressions)
+    return any(_failure_id(text, defaults) in failed for text in expressions)
 
 
-def _failure(text: str, defaults: bytes) -> str:
+def _failure_id(text: str, defaults: bytes) -> str:
     """With the defaults of another version the same expression may give a key."""
     return f"{hashlib.sha256(defaults).hexdigest()[:16]} {text}"
 
@@ -150,7 +162,7 @@ def _defaults_in(bound: bytes | None, inputs: bytes | None) -> bytes:
     return object_of([field for field in fields_of(bound) or () if field[0] not in known] if bound else [])
 
 
-def given_keys(
+def require_supplied_keys(
     expressions: Sequence[str], given: Mapping[str, str], inputs: bytes | None, bound: bytes | None
 ) -> list[str]:
     """What the sender of sealed inputs has computed. Raises RequestInvalid with the expressions that it did not know,
@@ -174,7 +186,7 @@ def defaults_needed(error: RequestInvalid) -> bytes:
     return bytes.fromhex(error.problems[0].path)
 
 
-def keys_or_shared(
+def compute_keys_or_shared(
     expressions: Sequence[str],
     context: bytes | None,
     tenant: str,
@@ -188,13 +200,13 @@ def keys_or_shared(
     3 as 0.2.0. None: as this version does.
     """
     token, token_0_2 = (
-        as_before.set(level is not None and level < 2),
-        as_in_0_2.set(level is not None and level < 3),
+        emulate_release_0_1.set(level is not None and level < 2),
+        emulate_release_0_2.set(level is not None and level < 3),
     )
     try:
-        return keys_of(expressions, context, tenant, execution_id)
-    except (KeyInvalid, codec.CodecError):
+        return compute_policy_keys(expressions, context, tenant, execution_id)
+    except (PolicyKeyInvalid, codec.CodecError):
         return [""] * len(expressions)
     finally:
-        as_before.reset(token)
-        as_in_0_2.reset(token_0_2)
+        emulate_release_0_1.reset(token)
+        emulate_release_0_2.reset(token_0_2)

@@ -19,8 +19,8 @@ from msgpack import Unpacker
 from msgpack.exceptions import OutOfData, UnpackException
 
 from node.caller import DEFAULT_TENANT
-from workflow import codec
-from workflow.values import Bytes
+from node.language import codec
+from node.language.values import Bytes
 
 CHUNK_BYTES: Final = 1024 * 1024
 VALUE_INLINE_MAX: Final = 32 * 1024
@@ -31,14 +31,14 @@ HASH_BYTES: Final = 32
 _CODE: Final = 20
 _MAGIC: Final = b"\x7fTNP"
 _BODY: Final = struct.Struct(">4s32sQB")
-MARK: Final = bytes((0xC7, _BODY.size, _CODE)) + _MAGIC
+REFERENCE_MARKER: Final = bytes((0xC7, _BODY.size, _CODE)) + _MAGIC
 """Begins every reference. Bytes without it hold none: the quick look."""
-MARK_BYTE: Final = MARK[0]
+REFERENCE_MARKER_BYTE: Final = REFERENCE_MARKER[0]
 """For what each task does: in a small value a byte is looked for ten times as fast as bytes are."""
 REFERENCE_BYTES: Final = 3 + _BODY.size
 
 _JSON_KEY: Final = b"\xa8$payload\xd9\x40"
-_JSON_ONE: Final = b"\x81" + _JSON_KEY
+_JSON_PREFIX: Final = b"\x81" + _JSON_KEY
 """How `{"$payload": "<64 hex digits>"}` begins when it is encoded."""
 _MANIFEST_MAGIC: Final = b"TNM1"
 _TENANT_MAGIC: Final = b"TNM2"
@@ -49,7 +49,7 @@ class ReferenceInvalid(ValueError):
     """Bytes are not an encoded value, or not a manifest."""
 
 
-class Reference(NamedTuple):
+class PayloadReference(NamedTuple):
     """A payload by name: the hash of its manifest, and what can be told of the value without reading it."""
 
     hash: bytes
@@ -58,10 +58,10 @@ class Reference(NamedTuple):
 
     def encoded(self) -> bytes:
         """As an encoded value."""
-        return MARK[:3] + _BODY.pack(_MAGIC, self.hash, self.size, self.head)
+        return REFERENCE_MARKER[:3] + _BODY.pack(_MAGIC, self.hash, self.size, self.head)
 
 
-class Manifest(NamedTuple):
+class PayloadManifest(NamedTuple):
     """The chunks of a payload in order, all of CHUNK_BYTES but the last."""
 
     size: int
@@ -72,7 +72,7 @@ class Manifest(NamedTuple):
     @property
     def problem(self) -> str:
         """Why there can be no such payload; "" if there can. One from outside is asked before anything else of it."""
-        if self.size < 1 or len(self.chunks) != chunks_of(self.size):
+        if self.size < 1 or len(self.chunks) != count_chunks(self.size):
             return f"a manifest of {self.size} bytes names {len(self.chunks)} chunks"
         if not 0 <= self.head <= 0xFF or any(len(chunk) != HASH_BYTES for chunk in self.chunks):
             return "a manifest has no first byte, or a hash of another length"
@@ -89,12 +89,12 @@ class Manifest(NamedTuple):
         return magic + self.size.to_bytes(8, "big") + bytes((self.head,)) + b"".join(self.chunks)
 
     @property
-    def reference(self) -> Reference:
+    def reference(self) -> PayloadReference:
         """The payload's name."""
-        return Reference(hashlib.sha256(self.encoded()).digest(), self.size, self.head)
+        return PayloadReference(hashlib.sha256(self.encoded()).digest(), self.size, self.head)
 
 
-def manifest_from(data: bytes) -> Manifest:
+def decode_manifest(data: bytes) -> PayloadManifest:
     """Raises ReferenceInvalid."""
     magic, at = data[:4], 4
     tenant = DEFAULT_TENANT
@@ -110,12 +110,12 @@ def manifest_from(data: bytes) -> Manifest:
         raise ReferenceInvalid("not a manifest")
     size = int.from_bytes(data[at : begin - 1], "big")
     chunks = split_hashes(data[begin:])
-    if len(chunks) != chunks_of(size):
+    if len(chunks) != count_chunks(size):
         raise ReferenceInvalid(f"a manifest of {size} bytes names {len(chunks)} chunks")
-    return Manifest(size, data[begin - 1], chunks, tenant)
+    return PayloadManifest(size, data[begin - 1], chunks, tenant)
 
 
-def chunks_of(size: int) -> int:
+def count_chunks(size: int) -> int:
     """How many chunks a payload of `size` bytes has."""
     return -(-size // CHUNK_BYTES)
 
@@ -131,7 +131,7 @@ def split_hashes(joined: bytes) -> tuple[bytes, ...]:
     return tuple(joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES))
 
 
-def manifest_of(pieces: Iterable[bytes], tenant: str = DEFAULT_TENANT) -> Manifest:
+def manifest_of(pieces: Iterable[bytes], tenant: str = DEFAULT_TENANT) -> PayloadManifest:
     """Of a tenant's value given as its chunks: each CHUNK_BYTES long, the last one shorter or as long."""
     size = head = 0
     chunks: list[bytes] = []
@@ -140,72 +140,72 @@ def manifest_of(pieces: Iterable[bytes], tenant: str = DEFAULT_TENANT) -> Manife
             head = piece[0]
         size += len(piece)
         chunks.append(hashlib.sha256(piece).digest())
-    return Manifest(size, head, tuple(chunks), tenant)
+    return PayloadManifest(size, head, tuple(chunks), tenant)
 
 
-def reference_of(data: bytes) -> Reference | None:
+def reference_of(data: bytes) -> PayloadReference | None:
     """The reference that this encoded value is, None if it is another value."""
-    if len(data) != REFERENCE_BYTES or not data.startswith(MARK):
+    if len(data) != REFERENCE_BYTES or not data.startswith(REFERENCE_MARKER):
         return None
     return _reference_at(data, 0)
 
 
-def find(data: bytes) -> list[Reference]:
+def find_references(data: bytes) -> list[PayloadReference]:
     """The references in an encoded value, each once. Costs one search for MARK when there are none.
 
     Raises ReferenceInvalid for bytes that hold MARK and are not an encoded value.
     """
-    if MARK not in data:
+    if REFERENCE_MARKER not in data:
         return []
-    found: dict[Reference, None] = {}
+    found: dict[PayloadReference, None] = {}
     for at, end in elements(data):
-        if end - at == REFERENCE_BYTES and data.startswith(MARK, at):
+        if end - at == REFERENCE_BYTES and data.startswith(REFERENCE_MARKER, at):
             found[_reference_at(data, at)] = None
     return list(found)
 
 
-def replaced(data: bytes, by: Callable[[Reference], bytes]) -> bytes:
+def replace_references(data: bytes, by: Callable[[PayloadReference], bytes]) -> bytes:
     """The encoded value with something else in the place of each reference. Raises ReferenceInvalid."""
-    if MARK not in data:
+    if REFERENCE_MARKER not in data:
         return data
     parts: list[bytes] = []
     last = 0
     for at, end in elements(data):
-        if end - at == REFERENCE_BYTES and data.startswith(MARK, at):
+        if end - at == REFERENCE_BYTES and data.startswith(REFERENCE_MARKER, at):
             parts += (data[last:at], by(_reference_at(data, at)))
             last = end
     parts.append(data[last:])
     return b"".join(parts)
 
 
-def named_in_json(data: bytes) -> list[bytes]:
+def find_json_references(data: bytes) -> list[bytes]:
     """Hashes that an encoded value names as `{"$payload": "<hex>"}`."""
     found: dict[bytes, None] = {}
-    if _JSON_ONE in data:
+    if _JSON_PREFIX in data:
         for at, _ in elements(data):
-            digest = _named_at(data, at)
+            digest = _json_reference_at(data, at)
             if digest is not None:
                 found[digest] = None
     return list(found)
 
 
-def from_json_names(data: bytes, known: dict[bytes, Reference]) -> bytes:
+def resolve_json_references(data: bytes, known: dict[bytes, PayloadReference]) -> bytes:
     """The encoded value with a reference in the place of each `{"$payload": …}` that `named_in_json` found."""
     parts: list[bytes] = []
     last = 0
     for at, _ in elements(data):
-        digest = _named_at(data, at)
+        digest = _json_reference_at(data, at)
         if digest is not None:
             parts += (data[last:at], known[digest].encoded())
-            last = at + len(_JSON_ONE) + 2 * HASH_BYTES
+            last = at + len(_JSON_PREFIX) + 2 * HASH_BYTES
     parts.append(data[last:])
     return b"".join(parts)
 
 
-def _named_at(data: bytes, at: int) -> bytes | None:
-    if not data.startswith(_JSON_ONE, at):
+def _json_reference_at(data: bytes, at: int) -> bytes | None:
+    if not data.startswith(_JSON_PREFIX, at):
         return None
-    text = data[at + len(_JSON_ONE) : at + len(_JSON_ONE) + 2 * HASH_BYTES]
+    text = data[at + len(_JSON_PREFIX) : at + len(_JSON_PREFIX) + 2 * HASH_BYTES]
     try:
         digest = bytes.fromhex(text.decode("ascii"))
     except ValueError:
@@ -213,9 +213,9 @@ def _named_at(data: bytes, at: int) -> bytes | None:
     return digest if len(digest) == HASH_BYTES else None
 
 
-def _reference_at(data: bytes, at: int) -> Reference:
+def _reference_at(data: bytes, at: int) -> PayloadReference:
     _, digest, size, head = _BODY.unpack_from(data, at + 3)
-    return Reference(digest, size, head)
+    return PayloadReference(digest, size, head)
 
 
 def fields_of(data: bytes) -> list[tuple[bytes, bytes]] | None:
@@ -290,12 +290,12 @@ def text_element(text: str) -> bytes:
 _FILE: Final = codec.encode(Bytes(b""))
 
 
-def head_of(value: bytes) -> int:
+def type_byte_of(value: bytes) -> int:
     """The byte by which `specimen` knows the type of this value."""
-    return 0xCB if codec.code_of(value) == codec.WHOLE else value[0]
+    return 0xCB if codec.extension_type_of(value) == codec.BIG_INT else value[0]
 
 
-def specimen(head: int) -> bytes:
+def placeholder_of_type(head: int) -> bytes:
     """The smallest encoded value of the type that this first byte begins."""
     if 0xA0 <= head < 0xC0 or head in (0xD9, 0xDA, 0xDB):
         return b"\xa0"

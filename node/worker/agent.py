@@ -26,10 +26,11 @@ from msgspec.structs import replace
 
 from node.beat import next_beat
 from node.errors import ThaiyyalError
-from node.worker.means import Means
-from node.worker.messages import Lost, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
-from node.worker.outside_errors import error_result
-from node.worker.session import (
+from node.language.messages import StepError
+from node.worker.capabilities import WorkerCapabilities
+from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
+from node.worker.task_errors import error_result
+from node.worker.task_protocol import (
     FRAME_BYTES_MAX,
     SINGLE_BYTES_MAX,
     CancelAttempts,
@@ -51,16 +52,15 @@ from node.worker.session import (
     Welcome,
     WorkerInfo,
 )
-from workflow.messages import StepError
 
 log = logging.getLogger("thaiyyal.worker")
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _OVERHEAD: Final = 200  # bytes of an outcome beside its result
 OUTCOMES_PER_FRAME_MAX: Final = 4096
-longer_s_max: Final = 10.0
+lease_extension_s_max: Final = 10.0
 """By which a leader may lengthen a lease; more counts as nothing."""
-_IN_TIME_S: Final = 0.01  # a heartbeat leaves a little before or after its beat
+_BEAT_TOLERANCE_S: Final = 0.01  # a heartbeat leaves a little before or after its beat
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +82,7 @@ class AgentSettings:
     """Time after which an unacknowledged task result is sent again. Duplicates are harmless."""
 
 
-class Pool(Protocol):
+class TaskPool(Protocol):
     """What runs tasks: a WorkerPool."""
 
     @property
@@ -155,11 +155,11 @@ class WorkerAgent:
         self._vault_term = 0  # a leader's 0 is told once
         self._loop = asyncio.get_running_loop()
         self._clock = clock or self._loop.time
-        self._pool: Pool | None = None
+        self._pool: TaskPool | None = None
         self._busy: Callable[[], float] | None = None
         self._draining = False
-        self._is_silent = False
-        self._gone_at: float | None = None
+        self._is_suspended = False
+        self._drain_deadline: float | None = None
         rng = rng or random.SystemRandom()
         self.session: Final = f"{rng.getrandbits(64):016x}"
         self.term = 0
@@ -172,18 +172,20 @@ class WorkerAgent:
         self._unacked: dict[int, list[TaskOutcome]] = {}
         self._sent_at: dict[int, float] = {}  # of those that were sent in this epoch
         self._returned: dict[TaskKey, int] = {}  # not started, not taken yet -> number of its batch
-        self._told: set[int] = set()  # of the batches that are not taken: those that some leader may have got
+        self._sent_batches: set[int] = (
+            set()
+        )  # of the batches that are not taken: those that some leader may have got
         self._next_number = (
             rng.getrandbits(48) << 12
         )  # a receipt for an earlier session's batch must fit none of ours
-        self._answered = float("-inf")  # when the newest heartbeat that was answered was sent
+        self._confirmed_at = float("-inf")  # when the newest heartbeat that was answered was sent
         self._lease_s = self._settings.lease_s  # as that answer has granted it
         self._had_grace = False
-        self._rests = False  # by the last answer
+        self._is_idle = False  # by the last answer
         self._lease: asyncio.TimerHandle | None = None
         self._beat: asyncio.TimerHandle | None = None
-        self._nothing_owed = asyncio.Event()
-        self._nothing_owed.set()
+        self._all_acknowledged = asyncio.Event()
+        self._all_acknowledged.set()
         self._closed = False
         self.welcome: Final = asyncio.Event()
         """Set once the cluster has what this node says of itself."""
@@ -195,7 +197,7 @@ class WorkerAgent:
 
     # ---- the pool ---------------------------------------------------------------------------------------------
 
-    def use(self, pool: Pool | None, busy: Callable[[], float] | None = None) -> None:
+    def set_pool(self, pool: TaskPool | None, busy: Callable[[], float] | None = None) -> None:
         """From here on tasks run there. None: this node runs none. `busy`: how many of its runners are."""
         self._pool = pool
         self._busy = busy
@@ -206,9 +208,9 @@ class WorkerAgent:
         self._info = replace(self._info, slots=slots)
         self._send_heartbeat()
 
-    def set_means(self, means: Means) -> None:
+    def set_capabilities(self, capabilities: WorkerCapabilities) -> None:
         """Before `use`: a leader that has had a report gets another."""
-        self._info = replace(self._info, means=means)
+        self._info = replace(self._info, means=capabilities)
         if self._reported:
             self._report()
 
@@ -221,12 +223,12 @@ class WorkerAgent:
         way back but a restart."""
         self._draining = True
         if within_s is not None:
-            self._gone_at = self._clock() + within_s
+            self._drain_deadline = self._clock() + within_s
         self._send_heartbeat()
 
-    def fall_silent(self) -> list[TaskKey]:
+    def suspend(self) -> list[TaskKey]:
         """Start no task, and say nothing to any leader. The attempts whose end no leader has taken."""
-        self._is_silent = True
+        self._is_suspended = True
         self._epoch += 1  # tasks that are under way are refused
         self._reported = self._welcomed = False
         ended = [key_of_outcome(outcome) for batch in self._unacked.values() for outcome in batch]
@@ -236,22 +238,22 @@ class WorkerAgent:
         self._pool.give_back(running)
         return [*running, *ended]
 
-    def speak_again(self) -> None:
+    def resume(self) -> None:
         """The leader gets a report with the next heartbeat, or when it calls."""
-        self._is_silent = False
+        self._is_suspended = False
 
     @property
     def _left_s(self) -> float | None:
-        return None if self._gone_at is None else max(self._gone_at - self._clock(), 0.0)
+        return None if self._drain_deadline is None else max(self._drain_deadline - self._clock(), 0.0)
 
     @property
     def capacity(self) -> int:
         """Attempts that may be here at once."""
         return 0 if self._pool is None or self._draining else self._pool.credits_max
 
-    async def wait_nothing_owed(self) -> None:
+    async def wait_all_acknowledged(self) -> None:
         """Until every outcome is taken. Without a leader that may be never."""
-        await self._nothing_owed.wait()
+        await self._all_acknowledged.wait()
 
     def outcomes(self, outcomes: list[TaskOutcome]) -> None:
         """For the pool: these attempts have ended."""
@@ -264,7 +266,7 @@ class WorkerAgent:
                     self._returned[key_of_outcome(outcome)] = number
             if self._reported:
                 self._send_outcomes(number)
-        self._nothing_owed.clear()
+        self._all_acknowledged.clear()
 
     def heartbeats(self, heartbeats: list[TaskHeartbeat]) -> None:
         """For the pool: these attempts live."""
@@ -285,11 +287,11 @@ class WorkerAgent:
             return
         match message:
             case Tasks():
-                self._take(message)
+                self._accept_tasks(message)
             case OutcomesTaken():
-                self._forget(message.numbers)
+                self._drop_acknowledged(message.numbers)
             case HeartbeatTaken():
-                self._heartbeat_answered(message)
+                self._on_heartbeat_ack(message)
             case CancelAttempts():
                 if self._pool is not None:
                     for key in message.attempts:
@@ -333,24 +335,26 @@ class WorkerAgent:
                 self._on_level(lead.level)
             return
         self.cluster_level = max(lead.level, self.cluster_level)
-        news = (lead.leader_id, lead.term) != (self.leader_id, self.term)
+        is_new_leader = (lead.leader_id, lead.term) != (self.leader_id, self.term)
         self.term, self.leader_id = lead.term, peer
-        if news:
-            self._unsay([key for key, number in self._returned.items() if number in self._told])
+        if is_new_leader:
+            self._retract_returns(
+                [key for key, number in self._returned.items() if number in self._sent_batches]
+            )
         if self._on_time is not None:
             self._on_time(lead.time, math.inf)
-        if news:
+        if is_new_leader:
             log.info(
                 "this worker follows a leader",
                 extra={"event": "worker.follows", "leader_id": peer, "term": lead.term},
             )
         self._report()
-        if news and self._on_leader is not None:
+        if is_new_leader and self._on_leader is not None:
             self._on_leader(peer, lead.term)
 
     def _report(self) -> None:
         assert self.leader_id is not None
-        if self._is_silent:
+        if self._is_suspended:
             self._send_heartbeat()  # none leaves, and the next look is timed
             return
         self._epoch += 1
@@ -377,7 +381,7 @@ class WorkerAgent:
 
     # ---- tasks ------------------------------------------------------------------------------------------------
 
-    def _take(self, message: Tasks) -> None:
+    def _accept_tasks(self, message: Tasks) -> None:
         if message.epoch != self._epoch:
             self.refused_total += 1  # sent before our last report, which says that we do not have them
             return
@@ -386,39 +390,45 @@ class WorkerAgent:
             self._on_vault(message.vault)
         frames = message.tasks
         if self._returned:
-            self._take_again(frames)
-        if self.is_alone:  # by the clock: after a pause, what lay in the socket is read before any timer runs
-            self._return([frame for frame in frames if frame.effect == "write"], "the worker has no leader")
+            self._retract_reassigned(frames)
+        if (
+            self.is_lease_expired
+        ):  # by the clock: after a pause, what lay in the socket is read before any timer runs
+            self._return_unstarted(
+                [frame for frame in frames if frame.effect == "write"], "the worker has no leader"
+            )
             frames = [frame for frame in frames if frame.effect != "write"]
         if self._pool is None:
-            self._return(frames, "the worker has no runners")
+            self._return_unstarted(frames, "the worker has no runners")
             return
         try:
             self._pool.submit(frames)
         except ThaiyyalError as error:
-            self._return(frames, error.message)
-        if self._rests:
+            self._return_unstarted(frames, error.message)
+        if self._is_idle:
             self._send_heartbeat()
 
-    def _take_again(self, frames: Iterable[TaskFrame]) -> None:
+    def _retract_reassigned(self, frames: Iterable[TaskFrame]) -> None:
         """What we returned unstarted is here again: the old report of it must not reach a later leader."""
-        self._unsay([(f.task.execution_id, f.task.segment, f.task.path, f.task.attempt) for f in frames])
+        self._retract_returns(
+            [(f.task.execution_id, f.task.segment, f.task.path, f.task.attempt) for f in frames]
+        )
 
-    def _unsay(self, keys: Iterable[TaskKey]) -> None:
+    def _retract_returns(self, keys: Iterable[TaskKey]) -> None:
         """The last leader may have given these to a node since we returned them. That they did not start here would
         tell the next one that they did not start at all, and a write would run twice."""
         for key in keys:
             number = self._returned.pop(key, None)
             if number is not None and number in self._unacked:
-                kept = [outcome for outcome in self._unacked[number] if key_of_outcome(outcome) != key]
-                self._unacked[number] = kept
+                remaining = [outcome for outcome in self._unacked[number] if key_of_outcome(outcome) != key]
+                self._unacked[number] = remaining
 
-    def _return(self, frames: Iterable[TaskFrame], reason: str) -> None:
+    def _return_unstarted(self, frames: Iterable[TaskFrame], reason: str) -> None:
         """These never start here."""
         outcomes = []
         for frame in frames:
             task = frame.task
-            lost = Lost("not_taken", reason, False, False)
+            lost = AttemptLoss("not_taken", reason, False, False)
             outcomes.append(TaskOutcome(task.execution_id, task.segment, task.path, task.attempt, None, lost))
         if outcomes:
             self.outcomes(outcomes)
@@ -430,23 +440,23 @@ class WorkerAgent:
         if self._port.send(self.leader_id, Outcomes(self.term, number, self._unacked[number])):
             self._sent_at[number] = self._loop.time()
             if self._returned:
-                self._told.add(number)
+                self._sent_batches.add(number)
 
-    def _forget(self, numbers: Iterable[int]) -> None:
+    def _drop_acknowledged(self, numbers: Iterable[int]) -> None:
         for number in numbers:
             batch = self._unacked.pop(number, None)
             self._sent_at.pop(number, None)
-            if self._told:
-                self._told.discard(number)
+            if self._sent_batches:
+                self._sent_batches.discard(number)
             if batch is not None and self._returned:
                 for outcome in batch:
                     key = key_of_outcome(outcome)
                     if self._returned.get(key) == number:
                         del self._returned[key]
         if not self._unacked:
-            self._nothing_owed.set()
+            self._all_acknowledged.set()
 
-    def _send_again(self) -> None:
+    def _resend_outcomes(self) -> None:
         """Outcomes that found no room on the link, or that nobody has taken for long."""
         old = self._loop.time() - self._settings.resend_s
         for number in self._unacked:
@@ -462,7 +472,7 @@ class WorkerAgent:
             self._beat = None
         if self.leader_id is None or self._closed:
             return
-        self._rests = False
+        self._is_idle = False
         self._beat = self._loop.call_at(next_beat(self._loop, self._settings.heartbeat_s), self._tick)
         if not self._reported:
             return
@@ -476,62 +486,62 @@ class WorkerAgent:
 
     def _tick(self) -> None:
         self._beat = None
-        if self._lease is not None and self.is_alone:  # the machine slept, and the timer with it
+        if self._lease is not None and self.is_lease_expired:  # the machine slept, and the timer with it
             self._lease.cancel()
-            self._lease_may_be_over()
-        if self.leader_id is not None and not self._reported and self._is_linked(self.leader_id):
+            self._check_lease()
+        if self.leader_id is not None and not self._reported and self._is_connected(self.leader_id):
             self._report()  # the link had no room for the last one
             return
         if self._reported and self._unacked:
-            self._send_again()
+            self._resend_outcomes()
         self._send_heartbeat()
 
-    def _is_linked(self, peer: str) -> bool:
+    def _is_connected(self, peer: str) -> bool:
         return peer == self._port.node_id or peer in self._port.peers_up()
 
-    def _heartbeat_answered(self, message: HeartbeatTaken) -> None:
+    def _on_heartbeat_ack(self, message: HeartbeatTaken) -> None:
         if self._on_time is not None:
             self._on_time(message.time, self._clock() - message.echo)
         self.cluster_level = max(message.level, self.cluster_level)
         if message.vault and self._on_vault_meanwhile is not None:
             self._on_vault_meanwhile(message.vault)
-        if message.epoch != self._epoch or message.echo <= self._answered:
+        if message.epoch != self._epoch or message.echo <= self._confirmed_at:
             return
-        self._answered, self._lease_s = message.echo, self._settings.lease_s
-        if type(message) is HeartbeatTakenFar and 0 < message.longer_s <= longer_s_max:
+        self._confirmed_at, self._lease_s = message.echo, self._settings.lease_s
+        if type(message) is HeartbeatTakenFar and 0 < message.longer_s <= lease_extension_s_max:
             self._lease_s += message.longer_s
         if message.rests:
-            self._rest()
+            self._delay_heartbeat_if_idle()
         left = message.echo + self._lease_s - self._clock()
         if left > 0:
             if self._lease is not None:
                 self._lease.cancel()  # it would wake the node for nothing
             self._had_grace = False
-            self._lease = self._loop.call_later(left, self._lease_may_be_over)
+            self._lease = self._loop.call_later(left, self._check_lease)
 
-    def _rest(self) -> None:
+    def _delay_heartbeat_if_idle(self) -> None:
         """Put off the next heartbeat, if nothing is here that needs the lease, and that one would still be in time."""
         if self._beat is None or self._unacked or (self._pool is not None and self._pool.running()):
             return
-        within_s = self._answered + self._settings.rest_heartbeat_s - self._clock()
+        within_s = self._confirmed_at + self._settings.rest_heartbeat_s - self._clock()
         beat_at = next_beat(self._loop)
-        if beat_at <= self._loop.time() + within_s + _IN_TIME_S:
-            self._rests = True
+        if beat_at <= self._loop.time() + within_s + _BEAT_TOLERANCE_S:
+            self._is_idle = True
             self._beat.cancel()
             self._beat = self._loop.call_at(beat_at, self._tick)
 
-    def _lease_may_be_over(self) -> None:
+    def _check_lease(self) -> None:
         self._lease = None
-        over = self._answered + self._lease_s
-        late = self._clock() - over
+        expires_at = self._confirmed_at + self._lease_s
+        late = self._clock() - expires_at
         if late < 0:
             self._had_grace = False
-            self._lease = self._loop.call_later(-late, self._lease_may_be_over)
+            self._lease = self._loop.call_later(-late, self._check_lease)
             return
         if late > self._settings.pause_grace_s and not self._had_grace:
             self._had_grace = True
             self._send_heartbeat()
-            self._lease = self._loop.call_later(self._settings.pause_grace_s, self._lease_may_be_over)
+            self._lease = self._loop.call_later(self._settings.pause_grace_s, self._check_lease)
             return
         self._had_grace = False
         count = 0
@@ -549,15 +559,15 @@ class WorkerAgent:
     @property
     def confirmed_at(self) -> float:
         """When the last heartbeat was sent that a leader has answered, on the clock of leases."""
-        return self._answered
+        return self._confirmed_at
 
     @property
     def may_write_until(self) -> float:
         """When the lease ends, as it is now, on the clock of leases. In the past while there is no leader."""
-        return self._answered + self._lease_s
+        return self._confirmed_at + self._lease_s
 
     @property
-    def is_alone(self) -> bool:
+    def is_lease_expired(self) -> bool:
         """Has no leader confirmed itself for `lease_s`?"""
         return self._clock() >= self.may_write_until
 
@@ -569,7 +579,7 @@ class WorkerAgent:
             "term": self.term,
             "epoch": self._epoch,
             "welcomed": self._welcomed,
-            "alone": self.is_alone,
+            "alone": self.is_lease_expired,
             "capacity": self.capacity,
             "outcomes_owed": sum(map(len, self._unacked.values())),
             "refused_total": self.refused_total,
@@ -591,7 +601,7 @@ def _batches(outcomes: list[TaskOutcome]) -> list[list[TaskOutcome]]:
     if size <= FRAME_BYTES_MAX and len(outcomes) <= OUTCOMES_PER_FRAME_MAX:
         return [outcomes]
     batches: list[list[TaskOutcome]] = []
-    room = 0
+    bytes_left = 0
     for outcome in outcomes:
         size = len(outcome.result or b"") + _OVERHEAD
         if size > SINGLE_BYTES_MAX:
@@ -599,9 +609,9 @@ def _batches(outcomes: list[TaskOutcome]) -> list[list[TaskOutcome]]:
             error = StepError("value_too_large", text, None, retryable=False)
             outcome = replace(outcome, result=_encode(error_result(error)))
             size = _OVERHEAD
-        if size > room or len(batches[-1]) >= OUTCOMES_PER_FRAME_MAX:
+        if size > bytes_left or len(batches[-1]) >= OUTCOMES_PER_FRAME_MAX:
             batches.append([])
-            room = FRAME_BYTES_MAX
+            bytes_left = FRAME_BYTES_MAX
         batches[-1].append(outcome)
-        room -= size
+        bytes_left -= size
     return batches

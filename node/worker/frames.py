@@ -52,6 +52,6 @@ class FrameSplitter:
         return bodies
 
 
-def in_parts(calls: list[tuple[int, int, bytes]]) -> list[list[tuple[int, int, bytes]]]:
+def split_calls(calls: list[tuple[int, int, bytes]]) -> list[list[tuple[int, int, bytes]]]:
     """For ToCalls and FromCalls: all in one, or each by itself where they might be too much for a frame."""
     return [calls] if sum([len(each[2]) for each in calls]) < 1 << 20 else [[each] for each in calls]

@@ -10,28 +10,29 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, Literal
 
+import msgspec
 from msgspec import Meta, Struct
 
-from node.values.sealing import TenantKeys
-from node.values.signal_links import SignalLinks
-from node.worker.proxies import NO_PROXIES, Proxies
-from node.worker.running_as import RunnerUser
-from workflow.messages import SegmentResult, Size, StepError, Task
-from workflow.packages.described import Package
-from workflow.steps.base import NamedClient
+from node.language.messages import ResourceSize, SegmentResult, StepError, Task
+from node.language.packages.descriptions import PackageDescription
+from node.language.steps.base import NamedClient
+from node.values.encryption import TenantKeys
+from node.values.signed_links import LinkSigner
+from node.worker.http_steps.proxies import NO_PROXIES, Proxies
+from node.worker.supervision.runner_user import RunnerUser
 
 Effect = Literal["pure", "read", "write", "wait"]
 
 Stream = Literal["log", "stdout", "stderr"]
 """Where a line came from: `ctx.log`, or one of the two standard streams."""
 
-Asked = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows"]
+BrokerRequestKind = Literal["connect", "secret", "token", "certificate", "client", "fared", "rows"]
 """What a step may ask the door of its node for (door.py)."""
 
-NOT_IN_TIME: Final = "store_unavailable"
+SECRET_NOT_READY: Final = "store_unavailable"
 """The code of the answer to an urgent ask, when the store has not given the secret at once."""
 
-NO_PLACE: Final = "a place among the hosts of packages"
+WAITING_FOR_HOST_SLOT: Final = "a place among the hosts of packages"
 """What `TaskHeartbeat.waits_for` begins with when that is no store."""
 
 TaskKey = tuple[str, int, tuple[int, ...], int]
@@ -59,7 +60,7 @@ class TaskFrame(Struct, frozen=True, array_like=True):
     tenant: str = "default"
     workflow: str = ""  # the id under which it is registered; "": it was sent along
     keys: TaskKeys | None = None
-    size: Size | None = None  # reserved for it: it gets a runner of its own, which is held to that
+    size: ResourceSize | None = None  # reserved for it: it gets a runner of its own, which is held to that
 
 
 LostCode = Literal[
@@ -74,7 +75,7 @@ LostCode = Literal[
 ]
 
 
-class Lost(Struct, frozen=True, array_like=True):
+class AttemptLoss(Struct, frozen=True, array_like=True):
     """An attempt that ended without a result, and what is known about it.
 
     `started=False`: it certainly did not run, re-dispatching it repeats nothing. `at_fault=True`: the runner died
@@ -99,7 +100,7 @@ class TaskOutcome(Struct, frozen=True, array_like=True):
     path: tuple[int, ...]
     attempt: int
     result: bytes | None = None
-    lost: Lost | None = None
+    lost: AttemptLoss | None = None
     is_io: bool = False  # it awaited, beside others, and never waited for a runner to be free
 
 
@@ -151,15 +152,17 @@ class RunnerSettings(Struct, frozen=True):
     proxies: Proxies = NO_PROXIES
     user: RunnerUser | None = None  # whom the runner becomes
     payload_dir: str = ""  # of the payload store; "": big values are not cut out
-    hatch: int = -1  # behind a wall: the descriptor by which it hands out its sockets
+    handoff_fd: int = msgspec.field(
+        default=-1, name="hatch"
+    )  # behind a wall: the descriptor by which it hands out its sockets
 
     @property
-    def is_walled(self) -> bool:
+    def is_sandboxed(self) -> bool:
         """Then it gets clients by ToFit, and big values by asking; proxies are a matter of the door."""
-        return self.hatch >= 0
+        return self.handoff_fd >= 0
 
 
-class ToFit(Struct, frozen=True):
+class ToSandboxSetup(Struct, frozen=True):
     """Second message to a walled runner, when it is known whom it will serve. Answered through the hatch."""
 
     ports: tuple[int, ...]
@@ -171,7 +174,7 @@ class ToPlan(Struct, frozen=True, array_like=True, tag=1):
 
     plan_hash: bytes
     definition: bytes
-    packages: tuple[Package, ...] = ()  # that it names
+    packages: tuple[PackageDescription, ...] = ()  # that it names
 
 
 class ToForget(Struct, frozen=True, array_like=True, tag=2):
@@ -192,12 +195,12 @@ class ToTasks(Struct, frozen=True, array_like=True, tag=3):
     """
 
     tasks: list[tuple[int, float, float, Task]]
-    sealed: dict[int, str] = {}
+    encrypted: dict[int, str] = msgspec.field(default={}, name="sealed")
     secrets: dict[int, dict[str, Any]] = {}
     tenants: dict[int, str] = {}
-    links: dict[int, SignalLinks] = {}
-    ruled: set[int] = set()
-    marked: dict[int, tuple[bytes, TaskKeys]] = {}
+    links: dict[int, LinkSigner] = {}
+    with_egress_policy: set[int] = msgspec.field(default=set(), name="ruled")
+    classified: dict[int, tuple[bytes, TaskKeys]] = msgspec.field(default={}, name="marked")
     hidden: dict[int, tuple[tuple[str, str], ...]] = {}
 
 
@@ -219,7 +222,7 @@ class ToKeys(Struct, frozen=True, array_like=True, tag=6):
     keys: TenantKeys
 
 
-class ToAnswer(Struct, frozen=True, array_like=True, tag=7):
+class ToResponse(Struct, frozen=True, array_like=True, tag=7):
     """To the FromAsk of this number. With a `code` the step gets an error, and `value` is its text."""
 
     number: int
@@ -240,7 +243,7 @@ class ToCancelling(Struct, frozen=True, array_like=True, tag=9):
     ticket: int
 
 
-ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToAnswer | ToCancelling
+ToRunner = ToCalls | ToPlan | ToForget | ToTasks | ToStop | ToReturn | ToKeys | ToResponse | ToCancelling
 
 
 # ---- runner -> node
@@ -323,7 +326,7 @@ class FromPlan(Struct, frozen=True, array_like=True, tag=8):
     error: str | None = None
 
 
-class FromRequest(Struct, frozen=True, array_like=True, tag=9):
+class FromHttpRequest(Struct, frozen=True, array_like=True, tag=9):
     """A traced step has made an HTTP request: what its span says of it. Comes before the result."""
 
     ticket: int
@@ -331,30 +334,30 @@ class FromRequest(Struct, frozen=True, array_like=True, tag=9):
     attributes: dict[str, str | int]
 
 
-class FromAsk(Struct, frozen=True, array_like=True, tag=10):
+class FromBrokerRequest(Struct, frozen=True, array_like=True, tag=10):
     """A step wants something of the door. Answered by ToAnswer."""
 
     ticket: int
     number: int
     step: str
-    what: Asked
+    what: BrokerRequestKind
     thing: str
     is_urgent: bool = False  # the runner's event loop stands still until it is answered
 
 
-seen_max: Final = 256
+access_hints_max: Final = 256
 """Hints of one attempt; what it does beyond these is not told."""
-seen_chars_max: Final = 1024
+access_hint_chars_max: Final = 1024
 """Of a host or a folder in one."""
 
 
-class FromSeen(Struct, frozen=True, array_like=True, tag=20):
+class FromAccessHint(Struct, frozen=True, array_like=True, tag=20):
     """A hint: a step connects to this host, or has failed to write into this folder (watching.py)."""
 
     ticket: int
     step: str
     action: Literal["connect", "write"]
-    thing: Annotated[str, Meta(max_length=seen_chars_max)]
+    thing: Annotated[str, Meta(max_length=access_hint_chars_max)]
     port: int
 
 
@@ -366,7 +369,7 @@ class FromRead(Struct, frozen=True, array_like=True, tag=30):
     digest: bytes
 
 
-class FromPiece(Struct, frozen=True, array_like=True, tag=31):
+class FromChunk(Struct, frozen=True, array_like=True, tag=31):
     """The next chunk of a big value of `size` bytes that a walled task leaves. Answered by ToAnswer."""
 
     ticket: int
@@ -389,32 +392,32 @@ FromRunner = (
     | FromHeartbeat
     | FromLog
     | FromReturned
-    | FromSeen
+    | FromAccessHint
     | FromStuck
     | FromPlan
-    | FromRequest
-    | FromAsk
+    | FromHttpRequest
+    | FromBrokerRequest
     | FromRead
-    | FromPiece
+    | FromChunk
 )
 
 FRAME_HEADER_BYTES: Final = 4  # length of the body, little endian
 
 __all__ = [
     "FRAME_HEADER_BYTES",
+    "AttemptLoss",
     "Effect",
     "FromFailed",
     "FromHeartbeat",
+    "FromHttpRequest",
     "FromLog",
     "FromPlan",
     "FromReady",
-    "FromRequest",
     "FromResults",
     "FromReturned",
     "FromRunner",
     "FromStuck",
     "LogLine",
-    "Lost",
     "LostCode",
     "RunnerSettings",
     "SegmentKind",

@@ -37,26 +37,19 @@ import msgspec
 
 from node.caller import DEFAULT_TENANT
 from node.interpreter import keep_path_from_other_pythons
-from node.values.class_keys import Erased
-from node.values.in_runner import BigValues, PayloadLost, RunnerPayloads
-from node.values.sealing import SALT_BYTES, SealBroken, Sealer
-from node.worker.access import NO_ACCESS, Access
-from node.worker.asked_tables import ask_tables
-from node.worker.attempts import (
-    AttemptStream,
-    Outbox,
-    RunningAttempt,
-    capture_logging,
-    capture_output,
-    printable,
-)
-from node.worker.connections.marks import MarkingLoop, end_connections, mark_connections
+from node.language.codec import use_legacy_encoding
+from node.language.messages import SegmentResult, StepError, Usage
+from node.language.steps.base import Services, Settings
+from node.language.v2 import formats
+from node.values.class_keys import DataErased
+from node.values.encryption import SALT_BYTES, DecryptionFailed, TenantEncryptor
+from node.values.runner_payloads import PayloadExchange, PayloadLost, RunnerPayloads
+from node.worker.connections.source_tags import SourceTaggingLoop, end_connections, install_source_tags
+from node.worker.data_protection.classification import TaskClassifier
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
 from node.worker.frames import FrameInvalid, FrameSplitter
-from node.worker.hosts.in_runner import PackageCalls
-from node.worker.http_on_demand import HttpOnDemand, ask_client
-from node.worker.io_tasks import IoTasks
-from node.worker.leftovers import Leftovers
-from node.worker.marking import Marking
+from node.worker.hosts.runner_calls import PackageCalls
+from node.worker.http_steps.lazy_client import LazyHttpClient, fetch_http_connection
 from node.worker.messages import (
     FromFailed,
     FromPlan,
@@ -65,33 +58,45 @@ from node.worker.messages import (
     FromReturned,
     FromStuck,
     RunnerSettings,
-    ToAnswer,
     ToCalls,
     ToCancelling,
-    ToFit,
     ToForget,
     ToKeys,
     ToPlan,
+    ToResponse,
     ToReturn,
     ToRunner,
+    ToSandboxSetup,
     ToStop,
     ToTasks,
 )
-from node.worker.outside_errors import error_result, outside_error, stop_error, worded
-from node.worker.page import CPU_LAST_STARTED, CPU_STARTED_NS, CPU_TICKET, SharedPage
-from node.worker.segments import DefinitionInvalid, LoadedPlan, ResultLost, Segments
-from node.worker.usage import bytes_given, full_size, peak_memory_bytes
-from node.worker.user_steps import StepTypesInvalid, ask_secret, current_attempt, load_step_types
-from node.worker.watching import WatchedLoop, watch_steps
+from node.worker.python_steps.user_steps import (
+    StepTypesInvalid,
+    current_attempt,
+    fetch_step_secret,
+    load_step_types,
+)
+from node.worker.runtime.access_monitor import MonitoredEventLoop, install_access_monitor
+from node.worker.runtime.analytics_client import run_analytics_query
+from node.worker.runtime.attempts import (
+    AttemptStream,
+    RunnerOutbox,
+    RunningAttempt,
+    capture_logging,
+    capture_output,
+    printable,
+)
+from node.worker.runtime.io_tasks import IoTasks
+from node.worker.runtime.segment_executor import DefinitionInvalid, LoadedPlan, ResultLost, SegmentExecutor
+from node.worker.runtime.usage import full_size, peak_memory_bytes, task_input_size
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper
+from node.worker.shared_page import CPU_LAST_STARTED, CPU_STARTED_NS, CPU_TICKET, SharedPage
+from node.worker.task_errors import error_result, format_step_message, make_task_error, stop_error
 from thaiyyal.host.limits import close_all_but, confine, hand_out_sockets
-from workflow.codec import for_older
-from workflow.level2 import formats
-from workflow.messages import SegmentResult, StepError, Usage
-from workflow.steps.base import Services, Settings
 
 READ_BYTES: Final = 256 * 1024
-RESULTS_HELD_MAX: Final = 32  # results wait for each other at most so many …
-RESULTS_HELD_S: Final = 0.002  # … and so long, while further tasks run
+RESULT_BATCH_MAX: Final = 32  # results wait for each other at most so many …
+RESULT_BATCH_S: Final = 0.002  # … and so long, while further tasks run
 RESULTS_LATE_S: Final = 0.01  # a task that runs so long holds up nobody's result
 MEMORY_MEASURED_FROM_US: Final = 2000  # a shorter task cannot touch memory worth the system calls
 CHILDREN_FROM_US: Final = 100  # a shorter one has started no process
@@ -100,33 +105,33 @@ _T = TypeVar("_T")
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-class Runner:
+class RunnerRuntime:
     """The tasks of this process. `run_cpu_tasks` is the main thread, `read` the reader thread."""
 
     def __init__(
         self,
         settings: RunnerSettings,
-        outbox: Outbox,
+        outbox: RunnerOutbox,
         page: SharedPage,
-        segments: Segments,
-        leftovers: Leftovers,
+        segments: SegmentExecutor,
+        reaper: RunnerZombieReaper,
         packages: PackageCalls,
     ) -> None:
         self._packages = packages
         self._settings = settings
-        self._leftovers = leftovers
+        self._reaper = reaper
         self._outbox = outbox
         self._words = page.words
         self._segments = segments
         self._plans: dict[bytes, LoadedPlan] = {}  # owned by the reader thread
-        self._sealers: dict[str, Sealer] = {}  # by tenant; owned by the reader thread
+        self._encryptors: dict[str, TenantEncryptor] = {}  # by tenant; owned by the reader thread
         self._cpu_queue: queue.SimpleQueue[RunningAttempt] = queue.SimpleQueue()  # only the reader puts
         self._cpu_running: RunningAttempt | None = None
         self._writes: WeakValueDictionary[int, RunningAttempt] = WeakValueDictionary()
         """Write tasks by ticket. The reader thread flags them directly, because a step may block the event loop."""
-        self._held: list[tuple[int, bytes, int]] = []  # results of the main thread that wait for others
-        self._held_lock = threading.Lock()
-        self._is_held = threading.Event()  # … while the next task runs
+        self._batch: list[tuple[int, bytes, int]] = []  # results of the main thread that wait for others
+        self._batch_lock = threading.Lock()
+        self._has_batch = threading.Event()  # … while the next task runs
         self._io = IoTasks(
             words=page.words,
             run_segment=lambda attempt: segments.run(attempt.loaded, attempt.task, attempt.access),
@@ -141,8 +146,8 @@ class Runner:
         self._streams: tuple[AttemptStream, ...] = ()
 
     def _new_io_loop(self) -> asyncio.AbstractEventLoop:
-        loop = MarkingLoop() if self._settings.is_walled else WatchedLoop()
-        self._leftovers.give_way_to(loop)
+        loop = SourceTaggingLoop() if self._settings.is_sandboxed else MonitoredEventLoop()
+        self._reaper.defer_to_loop(loop)
         return loop
 
     def serve(self, inbox: socket.socket, splitter: FrameSplitter, first: list[bytes]) -> NoReturn:
@@ -162,22 +167,22 @@ class Runner:
                     self._receive(decoder.decode(body))
                 received = inbox.recv(READ_BYTES)
                 if not received:
-                    end_with_children(0)
+                    exit_with_children(0)
                 bodies = splitter.feed(received)
         except (OSError, msgspec.DecodeError, FrameInvalid) as error:
             self._outbox.send(FromFailed(f"the node sent what a runner cannot read: {error}"))
         except BaseException as error:
             self._outbox.send(FromFailed(f"the reader of the runner failed: {error!r}"))
-        end_with_children(1)
+        exit_with_children(1)
 
     def _receive(self, message: ToRunner) -> None:
         match message:
             case ToTasks():
-                self._take(message)
+                self._accept_tasks(message)
             case ToCalls():
                 self._packages.receive(message)
             case ToPlan():
-                self._learn(message)
+                self._load_plan(message)
             case ToForget():
                 self._plans.pop(message.plan_hash, None)
             case ToStop():
@@ -187,13 +192,13 @@ class Runner:
                     write.is_write_cancelled = True
                     write.cancelled = True
             case ToKeys():
-                self._sealers[message.keys.tenant] = message.keys.sealer(os.urandom(SALT_BYTES))
-            case ToAnswer():
-                self._outbox.asks.answered(message)
+                self._encryptors[message.keys.tenant] = message.keys.encryptor(os.urandom(SALT_BYTES))
+            case ToResponse():
+                self._outbox.broker_client.on_response(message)
             case ToReturn():
-                self._outbox.send(FromReturned([attempt.ticket for attempt in self._unstarted()]))
+                self._outbox.send(FromReturned([attempt.ticket for attempt in self._take_unstarted()]))
 
-    def _learn(self, message: ToPlan) -> None:
+    def _load_plan(self, message: ToPlan) -> None:
         try:
             loaded = self._segments.load(message.plan_hash, message.definition, message.packages)
         except DefinitionInvalid as error:
@@ -202,10 +207,10 @@ class Runner:
         self._plans[message.plan_hash] = loaded
         self._outbox.send(FromPlan(message.plan_hash, loaded.kinds))
 
-    def _take(self, message: ToTasks) -> None:
+    def _accept_tasks(self, message: ToTasks) -> None:
         io: list[RunningAttempt] = []
         has_access = bool(
-            message.sealed or message.secrets or message.tenants or message.links or message.marked
+            message.encrypted or message.secrets or message.tenants or message.links or message.classified
         )
         for ticket, wall_s, start_by, task in message.tasks:
             loaded = self._plans[task.plan_hash]
@@ -213,14 +218,14 @@ class Runner:
             if access is NO_ACCESS and (
                 (kind := loaded.kinds[task.segment]).python_steps or kind.http_client
             ):
-                access = Access(None, None)  # its steps may ask for secrets
+                access = TaskAccess(None, None)  # its steps may ask for secrets
             attempt = RunningAttempt(
                 ticket, wall_s, task, loaded, self._outbox, self._settings, access, start_by
             )
             if loaded.plan.segments[task.segment].effect == "write":
                 self._writes[ticket] = attempt
             if attempt.kind.is_io:
-                attempt.is_ruled = ticket in message.ruled
+                attempt.has_egress_policy = ticket in message.with_egress_policy
                 if ticket in message.hidden:
                     access.hide_connection(message.hidden[ticket])
                 io.append(attempt)
@@ -229,25 +234,25 @@ class Runner:
         if io:
             self._io.start(io)
 
-    def _access(self, ticket: int, message: ToTasks, loaded: LoadedPlan) -> Access:
-        sealed_for = message.sealed.get(ticket)
+    def _access(self, ticket: int, message: ToTasks, loaded: LoadedPlan) -> TaskAccess:
+        encrypted_for = message.encrypted.get(ticket)
         secrets = message.secrets.get(ticket)
         tenant = message.tenants.get(ticket, DEFAULT_TENANT)
         links = message.links.get(ticket)
-        keys = message.marked.get(ticket)
+        keys = message.classified.get(ticket)
         if (
-            sealed_for is None
+            encrypted_for is None
             and secrets is None
             and links is None
             and keys is None
             and tenant == DEFAULT_TENANT
         ):
             return NO_ACCESS
-        sealer = None if sealed_for is None else self._sealers[sealed_for]
-        marking = None if keys is None else Marking(*keys, loaded.plan, loaded.flows, sealer)
-        return Access(sealer, secrets, tenant, links, marking)
+        encryptor = None if encrypted_for is None else self._encryptors[encrypted_for]
+        classifier = None if keys is None else TaskClassifier(*keys, loaded.plan, loaded.flows, encryptor)
+        return TaskAccess(encryptor, secrets, tenant, links, classifier)
 
-    def _unstarted(self) -> list[RunningAttempt]:
+    def _take_unstarted(self) -> list[RunningAttempt]:
         """Take back all CPU tasks that the main thread has not begun; it may begin some meanwhile."""
         taken: list[RunningAttempt] = []
         with contextlib.suppress(queue.Empty):
@@ -259,61 +264,61 @@ class Runner:
         running = self._cpu_running
         if running is not None and running.ticket == stop.ticket:
             running.cancelled = True  # a step may look at it; if not, the node kills this process
-            self._outbox.asks.give_up(stop)
+            self._outbox.broker_client.interrupt_secret_waits(stop)
             return
-        for attempt in self._unstarted():
+        for attempt in self._take_unstarted():
             if attempt.ticket == stop.ticket:
-                result = closed(attempt, error_result(stop_error(attempt.kind, stop)))
+                result = protect_failed_result(attempt, error_result(stop_error(attempt.kind, stop)))
                 self._outbox.send(FromResults([(attempt.ticket, _encode(result), 0)]))
             else:
                 self._cpu_queue.put(attempt)
         self._io.request_stop(stop)
-        self._outbox.asks.give_up(stop)
+        self._outbox.broker_client.interrupt_secret_waits(stop)
 
     # ---- main thread
 
     def _run_cpu_tasks(self) -> NoReturn:
-        held_since = 0.0
+        batch_since = 0.0
         while True:
-            if not self._held:
+            if not self._batch:
                 attempt = self._cpu_queue.get()
-                held_since = time.monotonic()
+                batch_since = time.monotonic()
             else:
                 try:
                     attempt = self._cpu_queue.get_nowait()
                 except queue.Empty:
-                    self._send_held()
+                    self._send_batch()
                     continue
-                if not self._is_held.is_set():
-                    self._is_held.set()
+                if not self._has_batch.is_set():
+                    self._has_batch.set()
             if attempt.is_late:
                 self._outbox.send(FromReturned([attempt.ticket]))
                 continue
             result = self._run_cpu_task(attempt)
-            with self._held_lock:
-                self._held.append(result)
-            if len(self._held) >= RESULTS_HELD_MAX or time.monotonic() - held_since > RESULTS_HELD_S:
-                self._send_held()
+            with self._batch_lock:
+                self._batch.append(result)
+            if len(self._batch) >= RESULT_BATCH_MAX or time.monotonic() - batch_since > RESULT_BATCH_S:
+                self._send_batch()
 
-    def _send_held(self) -> None:
-        with self._held_lock:
-            held, self._held = self._held, []
-        if held:
-            self._outbox.send(FromResults(held))
+    def _send_batch(self) -> None:
+        with self._batch_lock:
+            batch, self._batch = self._batch, []
+        if batch:
+            self._outbox.send(FromResults(batch))
 
     def _send_late(self) -> NoReturn:
         """The sender's thread. It is woken for a batch of results at most, not for each."""
         while True:
-            self._is_held.wait()
+            self._has_batch.wait()
             time.sleep(RESULTS_LATE_S)
-            self._is_held.clear()
-            self._send_held()
+            self._has_batch.clear()
+            self._send_batch()
 
     def _run_cpu_task(self, attempt: RunningAttempt) -> tuple[int, bytes, int]:
         words = self._words
         self._cpu_running = attempt
         current_attempt.set(attempt)
-        for_older.set(attempt.task.level < 2)
+        use_legacy_encoding.set(attempt.task.level < 2)
         cpu_before = time.thread_time_ns()
         started_ns = time.monotonic_ns()
         words[CPU_STARTED_NS] = started_ns
@@ -337,7 +342,7 @@ class Runner:
     def _io_finished(
         self, attempt: RunningAttempt, outcome: SegmentResult | BaseException, wall_us: int, cpu_us: int
     ) -> None:
-        if attempt.is_put_off and _may_begin_anew(attempt, outcome):
+        if attempt.is_deferred and _may_restart(attempt, outcome):
             self._outbox.send(FromReturned([attempt.ticket]))  # it comes again when the node has the secret
             return
         self._io_results.append(self._report(attempt, outcome, wall_us, cpu_us))
@@ -358,25 +363,27 @@ class Runner:
         for stream in self._streams:
             stream.end_line()
         if wall_us > CHILDREN_FROM_US:
-            self._leftovers.look()
+            self._reaper.check()
         if not isinstance(outcome, SegmentResult):
-            outcome = closed(attempt, failed_result(attempt, outcome))
+            outcome = protect_failed_result(attempt, failed_result(attempt, outcome))
         elif attempt.interrupted is not None and outcome.error is not None:
-            outcome = closed(attempt, error_result(stop_error(attempt.kind, attempt.interrupted)))
+            outcome = protect_failed_result(
+                attempt, error_result(stop_error(attempt.kind, attempt.interrupted))
+            )
         error = outcome.error
         if error is not None:
             attempt.report_merged_heartbeat()
-            error = _carriable(error)
+            error = _sanitize_error(error)
         usage = Usage(
             wall_us,
             cpu_us,
             peak_memory_bytes() if wall_us > MEMORY_MEASURED_FROM_US else 0,
-            bytes_given(attempt.task),
+            task_input_size(attempt.task),
             sum([full_size(value) for value in outcome.outputs.values()]),
             attempt.calls,
             tuple(attempt.meters.copy().items()) if attempt.meters else (),  # a thread of the step may go on
             (),
-            "" if outcome.usage is None or attempt.access.is_sealed else outcome.usage.input_hash,
+            "" if outcome.usage is None or attempt.access.is_encrypted else outcome.usage.input_hash,
         )
         outcome = msgspec.structs.replace(outcome, error=error, usage=usage)
         encoded = _encode(outcome)
@@ -402,7 +409,7 @@ class Runner:
                 f"the loop has {count} items, and some {count * limit // size} of them fit: they take {size} bytes "
                 f"(limit: {limit}); hand parts of them to sub_workflow steps"
             )
-        text = worded(attempt.kind.level, step_id, message)
+        text = format_step_message(attempt.kind.level, step_id, message)
         error = StepError("output_too_large", text, step_id, retryable=False)
         marked = result.marked and msgspec.structs.replace(result.marked, items=[])
         return msgspec.structs.replace(error_result(error), usage=result.usage, marked=marked)
@@ -413,7 +420,7 @@ def _is_write_cancelled() -> bool:
     return isinstance(attempt, RunningAttempt) and attempt.is_write_cancelled
 
 
-def _may_begin_anew(attempt: RunningAttempt, outcome: SegmentResult | BaseException) -> bool:
+def _may_restart(attempt: RunningAttempt, outcome: SegmentResult | BaseException) -> bool:
     """Has it failed, and certainly before its write? A step may have done without the secret, and gone on."""
     if not isinstance(outcome, SegmentResult) or outcome.error is None:
         return False
@@ -421,13 +428,15 @@ def _may_begin_anew(attempt: RunningAttempt, outcome: SegmentResult | BaseExcept
     return not is_write or outcome.error.node not in (None, attempt.kind.step_id)
 
 
-def closed(attempt: RunningAttempt, result: SegmentResult) -> SegmentResult:
+def protect_failed_result(attempt: RunningAttempt, result: SegmentResult) -> SegmentResult:
     """Such a result as it may leave this process: its text may hold what a step saw."""
     assert result.error is not None, "a task that failed from outside"
     policy = attempt.loaded.plan.segments[attempt.task.segment].policy
-    error = attempt.access.closed_error(_carriable(result.error), policy)
-    marking = attempt.access.marking
-    return msgspec.structs.replace(result, error=error, marked=marking and marking.told())
+    error = attempt.access.protect_error(_sanitize_error(result.error), policy)
+    classifier = attempt.access.classifier
+    return msgspec.structs.replace(
+        result, error=error, marked=classifier and classifier.classification_update()
+    )
 
 
 def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResult:
@@ -439,19 +448,19 @@ def failed_result(attempt: RunningAttempt, error: BaseException) -> SegmentResul
         assert cause is not None
         return error_result(msgspec.structs.replace(cause, in_doubt=True))
     code, message = "internal", f"the runner failed: {type(error).__name__}: {error}"
-    if isinstance(error, Erased):
-        erased = outside_error(attempt.kind, "erased", str(error))
+    if isinstance(error, DataErased):
+        erased = make_task_error(attempt.kind, "erased", str(error))
         return error_result(msgspec.structs.replace(erased, retryable=False))
-    if isinstance(error, SealBroken):
-        return error_result(outside_error(attempt.kind, "seal_broken", str(error)))
+    if isinstance(error, DecryptionFailed):
+        return error_result(make_task_error(attempt.kind, "seal_broken", str(error)))
     if isinstance(error, PayloadLost):
-        return error_result(outside_error(attempt.kind, "payload_lost", str(error)))
+        return error_result(make_task_error(attempt.kind, "payload_lost", str(error)))
     if isinstance(error, MemoryError):
         code, message = "out_of_memory", "the step ran out of memory"
-    return error_result(outside_error(attempt.kind, code, message, type=type(error).__name__))
+    return error_result(make_task_error(attempt.kind, code, message, type=type(error).__name__))
 
 
-def _carriable(error: StepError) -> StepError:
+def _sanitize_error(error: StepError) -> StepError:
     """The error as the node can read it: steps raise what they like, texts that are no Unicode or no texts too."""
     code, message, kind = (printable(str(text)) for text in (error.code, error.message, error.type))
     return StepError(
@@ -459,7 +468,7 @@ def _carriable(error: StepError) -> StepError:
     )
 
 
-def end_with_children(status: int) -> NoReturn:
+def exit_with_children(status: int) -> NoReturn:
     """End this process, and what steps have started: a runner leads its own process group."""
     if os.getpgrp() == os.getpid():
         os.killpg(0, signal.SIGKILL)
@@ -472,13 +481,13 @@ def main() -> None:
     page_descriptor = int(sys.argv[3])
     splitter = FrameSplitter(int(sys.argv[4]))
     settings, further = receive_first(inbox, splitter, RunnerSettings)
-    if settings.is_walled:
-        from node.worker.walls import inside
+    if settings.is_sandboxed:
+        from node.worker.sandbox import payload_client
 
-        close_all_but({inbox.fileno(), outbox_socket.fileno(), page_descriptor, settings.hatch})
+        close_all_but({inbox.fileno(), outbox_socket.fileno(), page_descriptor, settings.handoff_fd})
     page = SharedPage(page_descriptor)
     os.close(page_descriptor)
-    outbox = Outbox(outbox_socket)
+    outbox = RunnerOutbox(outbox_socket)
     payload_dir = settings.payload_dir
     if settings.user is not None:
         formats.preload()  # The other user may have no permission to read this installation.
@@ -490,7 +499,7 @@ def main() -> None:
             parent_pid=settings.parent_pid,
             address_space_bytes_max=settings.address_space_bytes_max,
             open_files_max=settings.open_files_max,
-            user=None if settings.user is None else settings.user.becoming,
+            user=None if settings.user is None else settings.user.credentials,
         )
         sys.path[:] = settings.import_path
         keep_path_from_other_pythons(settings.import_path)
@@ -498,9 +507,9 @@ def main() -> None:
             **{**settings.language, "allowed_domains": tuple(settings.language["allowed_domains"])}
         )
         capture_logging()
-        watch_steps(is_walled=settings.is_walled)
-        leftovers = Leftovers()
-        leftovers.know_subprocesses()
+        install_access_monitor(is_sandboxed=settings.is_sandboxed)
+        reaper = RunnerZombieReaper()
+        reaper.track_subprocesses()
         step_types = load_step_types(settings.load)
     except (OSError, StepTypesInvalid) as error:
         outbox.send(FromFailed(str(error)))
@@ -508,29 +517,29 @@ def main() -> None:
     gc.collect()
     gc.freeze()
     outbox.send(FromReady(sorted(step_types)))
-    payloads: BigValues | None = RunnerPayloads(Path(payload_dir)) if payload_dir else None
-    if settings.is_walled:  # it is blank until here
-        fit, further = receive_first(inbox, splitter, ToFit)
-        settings = msgspec.structs.replace(settings, http_clients=fit.http_clients)
-        payloads = inside.AskedValues(outbox)
-        hand_out_sockets(settings.hatch, fit.ports)
-        mark_connections(fit.ports)
+    payloads: PayloadExchange | None = RunnerPayloads(Path(payload_dir)) if payload_dir else None
+    if settings.is_sandboxed:  # it is blank until here
+        setup, further = receive_first(inbox, splitter, ToSandboxSetup)
+        settings = msgspec.structs.replace(settings, http_clients=setup.http_clients)
+        payloads = payload_client.SandboxPayloadClient(outbox)
+        hand_out_sockets(settings.handoff_fd, setup.ports)
+        install_source_tags(setup.ports)
     packages = PackageCalls(outbox)
     services = Services(
         settings=language,
         now=lambda: datetime.now(UTC),
-        http=HttpOnDemand(settings.proxies, is_walled=settings.is_walled),
+        http=LazyHttpClient(settings.proxies, is_sandboxed=settings.is_sandboxed),
         step_types=step_types,
         http_clients=settings.http_clients,
         secrets={},  # those of a task come with it
-        ask_secret=ask_secret,
-        ask_client=ask_client,
+        ask_secret=fetch_step_secret,
+        ask_client=fetch_http_connection,
         call_package=packages,
-        ask_tables=ask_tables,
+        ask_tables=run_analytics_query,
         digests_inputs=True,
         is_write_cancelled=_is_write_cancelled,
     )
-    runner = Runner(settings, outbox, page, Segments(services, payloads), leftovers, packages)
+    runner = RunnerRuntime(settings, outbox, page, SegmentExecutor(services, payloads), reaper, packages)
     runner.serve(inbox, splitter, further)
 
 

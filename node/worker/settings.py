@@ -9,15 +9,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from node.worker.held.machine import millicpu_here
-from node.worker.proxies import NO_PROXIES, Proxies
-from node.worker.running_as import RunnerUser
-from node.worker.secret_stores import Declared
-from workflow.steps.base import NamedClient, Settings
+from node.language.steps.base import NamedClient, Settings
+from node.worker.broker.secret_stores import SecretStoreConfig
+from node.worker.http_steps.proxies import NO_PROXIES, Proxies
+from node.worker.resource_limits.machine import available_millicpu
+from node.worker.supervision.runner_user import RunnerUser
 
 MIB: Final = 1024 * 1024
 
-ENVIRONMENT_KEPT: Final = (
+INHERITED_VARIABLES: Final = (
     "COVERAGE_PROCESS_CONFIG",
     "COVERAGE_PROCESS_START",
     "HOME",
@@ -47,7 +47,7 @@ class WorkerSettings:
     """Environment variables set for runners, in addition to the few that they inherit from the node."""
     http_clients: Mapping[str, NamedClient] = field(default_factory=dict, repr=False)
     """Named clients for `http` steps, with their base URLs, headers and secrets."""
-    secret_stores: Mapping[str, Declared] = field(default_factory=dict, repr=False)
+    secret_stores: Mapping[str, SecretStoreConfig] = field(default_factory=dict, repr=False)
     """External stores that linked secrets can be read from, such as Vault, directories or programs."""
     proxies: Proxies = NO_PROXIES
     """Proxies for the requests of steps."""
@@ -136,21 +136,21 @@ class WorkerSettings:
 
     def scrubbed_environment(self, environment: Mapping[str, str], import_path: list[str]) -> dict[str, str]:
         """The environment of a runner: ENVIRONMENT_KEPT of `environment`, what settings add, and how to import us."""
-        kept = {name: environment[name] for name in ENVIRONMENT_KEPT if name in environment}
-        kept["PYTHONPATH"] = os.pathsep.join(import_path)
-        kept["MALLOC_ARENA_MAX"] = "2"  # glibc reserves 64 MiB of address space per arena
-        return kept | dict(self.environment)
+        inherited = {name: environment[name] for name in INHERITED_VARIABLES if name in environment}
+        inherited["PYTHONPATH"] = os.pathsep.join(import_path)
+        inherited["MALLOC_ARENA_MAX"] = "2"  # glibc reserves 64 MiB of address space per arena
+        return inherited | dict(self.environment)
 
 
-def environment_of_ours() -> dict[str, str]:
+def helper_process_environment() -> dict[str, str]:
     """That of another process of our own code: none of the node's secrets, and how to import us."""
-    kept = {name: os.environ[name] for name in ENVIRONMENT_KEPT if name in os.environ}
-    return kept | {"PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)}
+    inherited = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
+    return inherited | {"PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)}
 
 
 def slots_auto() -> int:
     """Runners per node when nothing else is said: one per CPU that this process may use."""
-    return max(1, math.ceil(millicpu_here() / 1000))
+    return max(1, math.ceil(available_millicpu() / 1000))
 
 
 def language_settings_to_plain(settings: Settings) -> dict[str, Any]:

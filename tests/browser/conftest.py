@@ -19,7 +19,7 @@ from tests.browser.scene import OPTIONS, STEPS, fill
 from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Behaviour, ledger
 from tests.proxy_rig import NGINX, running_nginx
-from thaiyyal.credentials import local_access
+from thaiyyal._transport.credentials import find_local_access
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 
@@ -96,7 +96,7 @@ def browser() -> Iterator[playwright.Browser]:
 
 def login(address: str) -> str:
     """The link that `thaiyyal-node console` prints."""
-    access = local_access(address)
+    access = find_local_access(address)
     assert access is not None
     return f"{address}/#/login?token={access.token}"
 

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from tests.waiting import eventually
-from thaiyyal.access import Role
+from thaiyyal.api.access.control import Role
 from thaiyyal.client import Execution, Start, SyncClient
 from thaiyyal.errors import WaitsForAgreement
 

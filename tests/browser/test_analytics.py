@@ -16,7 +16,7 @@ from tests.browser.hands import Keys, Mouse
 from tests.browser.login_link import log_in
 from tests.browser.sight import WIDE, fact, look, rows
 from tests.cluster_process import running_cluster
-from thaiyyal.access import Role
+from thaiyyal.api.access.control import Role
 from thaiyyal.client import SyncClient
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")

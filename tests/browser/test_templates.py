@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from cli.catalogue_folders import files_to_send, seal
+from cli.templates.catalogue_folders import files_to_send, write_catalogue_index
 from node.identity.master_keys import new_key_text
 from tests.browser.conftest import WAIT_MS, login
 from tests.browser.drawing import panel, press, step_on
@@ -80,7 +80,7 @@ def look_over(page):
 def sealed(folder, key=None, **templates):
     for name, files in templates.items():
         put(folder, name, files)
-    seal(folder, private_key=key)
+    write_catalogue_index(folder, private_key=key)
     return files_to_send(folder)
 
 

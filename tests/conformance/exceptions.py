@@ -9,9 +9,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from node.language.graph import CYCLE_TEXT
 from tests.conformance.cases import VECTOR_FAMILY, Case
 from tests.conformance.compare import Outcome, differences, same
-from workflow.graph import CYCLE_TEXT
 
 
 @dataclass(frozen=True)

@@ -8,20 +8,20 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from node.worker.http_client import AiohttpClient
+from node.language import codec
+from node.language.definition import Definition, LoadError
+from node.language.durations import format_duration
+from node.language.loading.loader import load
+from node.language.messages import ControlPlan, SegmentResult, StepError, Task
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_local_async, run_segment
+from node.language.steps.base import Services, Settings
+from node.language.values import Value, to_json
+from node.worker.http_steps.client import AiohttpClient
 from tests.conformance.cases import Case
 from tests.conformance.compare import Outcome
 from tests.conformance.exceptions import check
 from tests.conformance.server import RouteServer
-from workflow import codec
-from workflow.definition import Definition, LoadError
-from workflow.durations import format_duration
-from workflow.execute import run_local_async, run_segment
-from workflow.messages import ControlPlan, SegmentResult, StepError, Task
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import Services, Settings
-from workflow.values import Value, to_json
 
 WAYS = ("steps", "segments")
 

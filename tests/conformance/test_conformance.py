@@ -6,6 +6,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from node.language.expressions import EngineCrash, EvalContext, EvalError, evaluate_condition, evaluate_value
+from node.language.expressions.evaluate import compiled_arithmetic
+from node.language.expressions.paths import MISSING
+from node.language.values import from_json, to_json
 from tests.conformance.cases import (
     FAMILIES,
     SHARED_FAMILIES,
@@ -18,10 +22,6 @@ from tests.conformance.cases import (
 from tests.conformance.compare import Outcome, same
 from tests.conformance.exceptions import TABLE, check
 from tests.conformance.local import WAYS, LocalRunner
-from workflow.expressions import EngineCrash, EvalContext, EvalError, evaluate_condition, evaluate_value
-from workflow.expressions.evaluate import compiled_arithmetic
-from workflow.expressions.paths import MISSING
-from workflow.values import from_json, to_json
 
 _GROUPS = [
     pytest.param(cases, id=f"{family}:{name}")

@@ -9,25 +9,25 @@ import pytest
 
 from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
-from node.coordinator.inprocess import InProcess
-from node.coordinator.leader.views import nobody_runs, view_of
-from node.coordinator.replay.moment import ShowMoment
-from node.coordinator.replay.sight import Place, Sight
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
+from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.errors import RequestInvalid, TooLarge
+from node.language import codec
+from node.language.definition import Definition
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import RunState, Services, Settings
+from node.language.values import to_json
 from tests.conformance.cases import FAMILIES, Case, load_family, missing_reason
 from tests.conformance.compare import Outcome
 from tests.conformance.exceptions import check
 from tests.conformance.local import LocalRunner, run_in_segments
 from tests.replaying import Witness, WitnessReading
-from workflow import codec
-from workflow.definition import Definition
-from workflow.execute import run_segment
-from workflow.plan import compile_plan
-from workflow.steps.base import RunState, Services, Settings
-from workflow.values import to_json
 
 
-class _Witnessed(InProcess):
+class _Witnessed(InProcessEngine):
     def __init__(self, *arguments) -> None:
         super().__init__(*arguments)
         self.witness = Witness()
@@ -75,16 +75,16 @@ class _Stepper(LocalRunner):
         run = _Witnessed(compiled, lambda task: run_segment(plan, task, services), SystemClock())
         x = await run.run(id, None)
         reading = _Reading(run.witness, id, plan)
-        sight, results = Sight(reading, id), {}
+        sight, results = ExecutionInspector(reading, id), {}
         completed = [event for event in sight.timeline.events if event.type == "step_completed"]
         for count, event in enumerate(completed):
-            value = sight.encoded(Place(event.seq, None), event.step)
-            assert sight.encoded(Place(event.seq - 1, None), event.step) is None
+            value = sight.encoded(ExecutionPosition(event.seq, None), event.step)
+            assert sight.encoded(ExecutionPosition(event.seq - 1, None), event.step) is None
             if count < 40 or count % 200 == 0:  # the view of a thousand steps takes its time
-                there = ShowMoment(id, event.seq).answer(reading).view.node_results
+                there = StateAtEventJob(id, event.seq).execute(reading).view.node_results
                 assert (there.keys(), there[event.step]) == ({*results, event.step}, value), (id, event)
             results[event.step] = to_json(codec.decode(value))
-        view = ShowMoment(id).answer(reading).view
+        view = StateAtEventJob(id).execute(reading).view
         assert view == view_of(x, compiled.control, nobody_runs, steps=True)
         assert view.node_results.keys() == results.keys()
         _check_shared(sight)
@@ -95,11 +95,11 @@ class _Stepper(LocalRunner):
         return Outcome(not error, "run", error, results, final, definition.workflow_id, terminals=terminals)
 
 
-def _check_shared(sight: Sight) -> None:
+def _check_shared(sight: ExecutionInspector) -> None:
     """What is worked out from the results of steps is what their task has reported."""
     for turn in sight.timeline.turns:
         if turn.ran is not None and turn.ran.result.outputs and turn.ran.result.state is not None:
-            reported, ours = RunState(), sight.shared(Place(turn.last, None)).state
+            reported, ours = RunState(), sight.shared(ExecutionPosition(turn.last, None)).state
             reported.decode(turn.ran.result.state)
             for name in ("variables", "counter", "accumulator", "context"):
                 assert to_json(getattr(ours, name)) == to_json(getattr(reported, name))

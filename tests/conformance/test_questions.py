@@ -6,15 +6,15 @@ from urllib.parse import parse_qs
 
 import pytest
 
-from node.replaying.questions import question_of
+from node.features.debugging.replay.requests import build_step_request
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_local_async
+from node.language.steps import uris
+from node.language.steps.base import HttpFailed, HttpResponse, Services, Settings
+from node.language.steps.registry import LEVEL1
 from tests.conformance.cases import FAMILIES, fill_in, load_family, missing_reason
-from workflow.definition import LoadError
-from workflow.execute import run_local_async
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps import uris
-from workflow.steps.base import HttpFailed, HttpResponse, Services, Settings
-from workflow.steps.registry import LEVEL1
 
 SERVER = "http://127.0.0.1:8123"  # nothing connects to it: the routes are looked up
 REDIRECTS = (301, 302, 303, 307, 308)
@@ -65,7 +65,7 @@ async def questions_of(case):
 
     async def ask_and_run(step, inputs, state, services):
         [planned] = [each for each in plan.steps if each.step is step]
-        questions.append(question_of(plan, planned, inputs, state, replace(services, http=None)))
+        questions.append(build_step_request(plan, planned, inputs, state, replace(services, http=None)))
         return await LEVEL1["http"].run(step, inputs, state, services)
 
     try:
@@ -75,7 +75,7 @@ async def questions_of(case):
         return []
     services = Services(Settings.from_config(case.config), lambda: datetime.now(UTC), http, sleep=no_sleep)
     await run_local_async(plan, None, services)
-    return [question.asked for question in questions if question.failure is None]
+    return [question.content for question in questions if question.failure is None]
 
 
 def as_computed(asked):

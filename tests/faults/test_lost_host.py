@@ -14,7 +14,7 @@ from aiohttp import web
 
 from tests.regions_rig import LabRefused, Network, enter, network
 from thaiyyal import Unreachable
-from thaiyyal.connection import Connection, RetrySettings
+from thaiyyal._transport.connection import ClusterConnection, RetrySettings
 
 HASTY = RetrySettings(late_s=0.05, connect_timeout_s=1.0, answer_timeout_s=600.0, attempts_max=2)
 """One repeat, so that it has to go to a host that is there; and no answer is given up for being late."""
@@ -65,7 +65,7 @@ def listening(net: Network, host: int) -> socket:
 @contextlib.asynccontextmanager
 async def served(
     net: Network, *, region: bool = True, retry: RetrySettings = HASTY
-) -> AsyncIterator[tuple[Hosts, Connection]]:
+) -> AsyncIterator[tuple[Hosts, ClusterConnection]]:
     hosts = Hosts(net, {"X-Thaiyyal-Region": "eu-west"} if region else {})
     runner = web.ServerRunner(web.Server(hosts.answer), shutdown_timeout=0.1)
     await runner.setup()
@@ -73,7 +73,7 @@ async def served(
         listener = listening(net, host)
         await web.SockSite(runner, listener).start()
         hosts.addresses.append("http://{}:{}".format(*listener.getsockname()))
-    connection = Connection(hosts.addresses, token="t", tenant=None, ca=None, retry=retry)
+    connection = ClusterConnection(hosts.addresses, token="t", tenant=None, ca=None, retry=retry)
     try:
         yield hosts, connection
     finally:

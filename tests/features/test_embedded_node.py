@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.leader.remote import RemoteSettings
+from node.coordinator.leader.workers.remote_workers import RemoteSettings
 from node.process.failures import PeerFailed
 from tests.embedded_node import Tenant, embedded_node
 from tests.waiting import eventually
@@ -55,7 +55,7 @@ def test_a_private_node_restarts_and_leaves_the_process_unchanged(tmp_path: Path
 
 def test_a_fault_in_the_node_fails_the_test(tmp_path: Path) -> None:
     with embedded_node(tmp_path / "data") as node:
-        node.call(node.peer._parts.fail, ZeroDivisionError())
+        node.call(node.peer._lifecycle.fail, ZeroDivisionError())
         eventually(node._failure.done)
         with pytest.raises(PeerFailed):
             node.stop()

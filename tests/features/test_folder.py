@@ -77,7 +77,9 @@ def test_two_features_have_tables_and_tags_of_their_own(
 def test_a_feature_that_reads_a_table_of_the_cluster_does_not_give_it_once_more(
     add_folder: AddFolder,
 ) -> None:
-    add_folder("import Rows, Table", "import Rows, Table\nfrom node.coordinator.state.access import QUOTAS")
+    add_folder(
+        "import Rows, Table", "import Rows, Table\nfrom node.coordinator.state.auth.access import QUOTAS"
+    )
     names = [table.name for table in node.features.schema().tables]
     assert "notes" in names
     assert len(set(names)) == len(names)

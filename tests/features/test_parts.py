@@ -16,7 +16,7 @@ from tests.transcripts import transcribed
 
 PART = """
 import asyncio
-from node.cluster.background import Part
+from node.cluster.background import BackgroundService as Part
 
 heard = []
 

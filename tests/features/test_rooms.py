@@ -17,8 +17,9 @@ from tests.node_process import ROOT, NodeProcess
 from tests.seeds import some
 
 ROOMS = Path(__file__).parent / "rooms"
-PACKAGES = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal", "examples")
-CHANGED = ("cli", "cli/commands", "node", "node/features")
+PACKAGES = ("cli", "node", "raft", "gossip", "thaiyyal", "examples")
+DEPENDENTS = {"cost": ["optimizer"], "editor": ["templates"], "importers": ["templates"]}
+CHANGED = ("cli", "node", "node/features")
 
 
 def copy_of_the_tree(to: Path) -> Path:
@@ -48,7 +49,11 @@ def run(tree: Path, *arguments: str) -> str:
 def test_a_folder_is_a_feature(tmp_path: Path):
     tree = copy_of_the_tree(tmp_path / "tree")
     shutil.copytree(ROOMS / "notes", tree / "node" / "features" / "notes")
-    shutil.copy(ROOMS / "command.py", tree / "cli" / "commands" / "notes.py")
+    commands = tree / "cli/notes/commands"
+    commands.mkdir(parents=True)
+    for package in (commands.parent, commands):
+        (package / "__init__.py").touch()
+    shutil.copy(ROOMS / "command.py", commands / "notes.py")
 
     assert "  notes " in run(tree, "cli.main", "--help")
     assert run(tree, "cli.main", "notes") == "a note\n"
@@ -88,10 +93,11 @@ def test_a_folder_is_a_feature(tmp_path: Path):
         again.stop()
 
 
-@pytest.mark.parametrize("name", some([feature.name for feature in features()], 4))
+@pytest.mark.parametrize("name", some(sorted({feature.name.partition(".")[0] for feature in features()}), 4))
 def test_a_node_starts_without_a_feature(name: str, tmp_path: Path):
     tree = copy_of_the_tree(tmp_path / "tree")
-    (tree / "node" / "features" / name).unlink()
+    for folder in (name, *DEPENDENTS.get(name, ())):
+        (tree / "node" / "features" / folder).unlink()
     node = NodeProcess(tmp_path / "data", env={"PYTHONPATH": str(tree)})
     node.cwd = tree
     try:

@@ -12,12 +12,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from node.worker.child import Launch
-from node.worker.held.groups import NODES, SLOTS, STEPS, Groups, NoGroups
-from node.worker.held.holding import Holding, Measured
+from node.language.messages import ResourceSize
+from node.worker.resource_limits.cgroups import NODES, SLOTS, STEPS, CgroupManager, CgroupsUnavailable
+from node.worker.resource_limits.limiter import MeasuredRunnerUsage, ResourceLimiter
 from node.worker.settings import WorkerSettings
+from node.worker.supervision.child_process import LaunchSpec
 from tests.waiting import eventually
-from workflow.messages import Size
 
 MIB = 1024 * 1024
 GIVEN = Path("/sys/fs/cgroup/given")
@@ -30,12 +30,14 @@ class Program:
     """Python's `code` with `fill(mib)`, or a line for the shell, held to so many MiB."""
 
     def __init__(
-        self, holding: Holding, mib: int, code: str = "", *, shell: str = "", millicpu: int = 1000
+        self, holding: ResourceLimiter, mib: int, code: str = "", *, shell: str = "", millicpu: int = 1000
     ) -> None:
         self._holding = holding
-        self.hold = holding.take(Size(millicpu, mib * MIB))
+        self.hold = holding.reserve(ResourceSize(millicpu, mib * MIB))
         python = [sys.executable, "-I", "-S", "-c", _FILL + code]
-        launch = self.hold.around(Launch([shutil.which("sh") or "sh", "-c", shell] if shell else python))
+        launch = self.hold.wrap_launch(
+            LaunchSpec([shutil.which("sh") or "sh", "-c", shell] if shell else python)
+        )
         self.keeper = subprocess.Popen(
             launch.command,
             pass_fds=launch.descriptors,
@@ -49,16 +51,16 @@ class Program:
         assert self.keeper.stdout is not None
         return self.keeper.stdout.readline().strip()
 
-    def end(self) -> Measured:
+    def end(self) -> MeasuredRunnerUsage:
         """Its input ends; when all its processes have too."""
         with self.keeper:
             pass
         measured = eventually(lambda: self.hold.end(self.keeper.pid))
-        self._holding.give_back(self.hold)
+        self._holding.release(self.hold)
         return measured
 
 
-def children_that_detach_count_and_all_end_together_but_not_their_neighbour(holding: Holding) -> None:
+def children_that_detach_count_and_all_end_together_but_not_their_neighbour(holding: ResourceLimiter) -> None:
     neighbour = Program(holding, 64, "a = fill(30); print('has', flush=True); input(); print('lives')")
     assert neighbour.line() == "has"
     greedy = Program(
@@ -84,13 +86,13 @@ def children_that_detach_count_and_all_end_together_but_not_their_neighbour(hold
     assert measured.cpu_us > 0
 
 
-def what_forked_processes_share_counts_once(holding: Holding) -> None:
+def what_forked_processes_share_counts_once(holding: ResourceLimiter) -> None:
     forks = Program(holding, 64, "a = fill(40); os.fork(); os.fork(); time.sleep(0.5)")
     measured = forks.end()
     assert (measured.is_exceeded, forks.keeper.returncode) == (False, 0), measured
 
 
-def nothing_is_left_when_the_keeper_itself_is_killed(holding: Holding) -> None:
+def nothing_is_left_when_the_keeper_itself_is_killed(holding: ResourceLimiter) -> None:
     program = Program(holding, 64, shell="sleep 60 & echo $!; wait")
     child = int(program.line())
     program.keeper.kill()
@@ -98,10 +100,10 @@ def nothing_is_left_when_the_keeper_itself_is_killed(holding: Holding) -> None:
     assert not _lives(child)
 
 
-def processors_and_processes_are_bounded_and_slots_come_last(holding: Holding) -> None:
+def processors_and_processes_are_bounded_and_slots_come_last(holding: ResourceLimiter) -> None:
     busy = Program(holding, 64, shell="echo began; while :; do :; done", millicpu=100)
     busy.line()
-    busy.hold.tighten()
+    busy.hold.apply_cpu_limit()
     (group,) = _groups_of_steps()
     eventually(lambda: int((group / "cpu.stat").read_text().split("nr_throttled")[1].split()[0]) > 2)
     assert (group / "cpu.max").read_text() == "10000 100000\n"
@@ -119,20 +121,22 @@ def processors_and_processes_are_bounded_and_slots_come_last(holding: Holding) -
     with subprocess.Popen(as_walled, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as slot:
         assert slot.stdout is not None
         runner = int(slot.stdout.readline())
-        holding.groups.put_behind([slot.pid])
+        holding.groups.deprioritize([slot.pid])
         assert set(map(int, (GIVEN / SLOTS / "cgroup.procs").read_text().split())) == {slot.pid, runner}
     weights = [int((GIVEN / name / "cpu.weight").read_text()) for name in (SLOTS, STEPS, NODES)]
     assert weights == sorted(set(weights))
 
 
-def who_is_killed_within_its_size_is_not_blamed(holding: Holding) -> None:
+def who_is_killed_within_its_size_is_not_blamed(holding: ResourceLimiter) -> None:
     (GIVEN / STEPS / "memory.max").write_text(str(24 * MIB))
     measured = Program(holding, 64, "a = fill(40)").end()
     (GIVEN / STEPS / "memory.max").write_text("max")
     assert (measured.is_exceeded, measured.is_victim) == (False, True), measured
 
 
-def another_node_in_the_group_removes_what_a_dead_one_has_left_and_nothing_else(holding: Holding) -> None:
+def another_node_in_the_group_removes_what_a_dead_one_has_left_and_nothing_else(
+    holding: ResourceLimiter,
+) -> None:
     living = Program(holding, 64, shell="echo began; cat")
     living.line()
     kept = _groups_of_steps()
@@ -140,22 +144,22 @@ def another_node_in_the_group_removes_what_a_dead_one_has_left_and_nothing_else(
     left.mkdir()
     with subprocess.Popen(["sleep", "60"]) as stray:
         (left / "cgroup.procs").write_text(str(stray.pid))
-        Groups()
+        CgroupManager()
         assert stray.wait() == -signal.SIGKILL
     assert _groups_of_steps() == kept
     living.end()
     assert living.keeper.returncode == 0
 
 
-def a_group_that_it_shares_and_was_not_given_is_left_as_it_is(holding: Holding) -> None:
+def a_group_that_it_shares_and_was_not_given_is_left_as_it_is(holding: ResourceLimiter) -> None:
     shared = GIVEN / "terminal"
     shared.mkdir()
     for pid in (os.getpid(), os.getppid()):
         (shared / "cgroup.procs").write_text(str(pid))
     refusal = None
     try:
-        Groups()
-    except NoGroups as error:
+        CgroupManager()
+    except CgroupsUnavailable as error:
         refusal = error
     # The group is writable and has all controllers, so only its ownership can cause a refusal without an OSError.
     assert refusal is not None
@@ -191,7 +195,7 @@ def _lives(pid: int) -> bool:
 
 def main() -> None:
     assert Path("/proc/self/cgroup").read_text() == "0::/given\n", "this is not the virtual machine"
-    holding = Holding(WorkerSettings(held_processes_max=16), 1)
+    holding = ResourceLimiter(WorkerSettings(held_processes_max=16), 1)
     assert holding.offer.why_watched == ""
     for scene in (*ANYWHERE, *WITH_A_KERNEL):
         scene(holding)

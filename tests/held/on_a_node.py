@@ -7,10 +7,10 @@ import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cli.members import limits_lines
+from cli.cluster.member_output import limits_lines
 from tests.node_process import NodeProcess, run_cli
 from tests.waiting import eventually
-from thaiyyal.cluster import _member
+from thaiyyal.api.cluster import _parse_member
 
 MIB = 1024 * 1024
 WAIT_S = 600.0  # an emulated machine takes its time
@@ -80,7 +80,7 @@ def four_steps_run_two_at_a_time_and_one_that_takes_too_much_ends_alone(
 
 def members_tells(node: NodeProcess, limits: str) -> None:
     shown = run_cli("members", node=node, timeout_s=WAIT_S)
-    (member,) = map(_member, node.request("GET", "/v1/cluster/members")["members"])
+    (member,) = map(_parse_member, node.request("GET", "/v1/cluster/members")["members"])
     assert (member.limits, bool(member.why_watched)) == (limits, limits == "watched"), member
     (line,) = limits_lines([member])
     assert line in shown.stderr, shown

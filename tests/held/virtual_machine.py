@@ -23,7 +23,7 @@ from packaging.requirements import Requirement
 
 ROOT = Path(__file__).resolve().parents[2]
 GIVEN = Path("/sys/fs/cgroup/given")
-_PACKAGES = ("cli", "gossip", "node", "raft", "thaiyyal", "workflow", "tests/held")
+_PACKAGES = ("cli", "gossip", "node", "raft", "thaiyyal", "tests/held")
 _OWN_CLOCK = ("-icount", "shift=0,sleep=off")  # it counts instructions: no timeout depends on our load
 _KERNEL_OPTIONS = (
     "console=ttyS0 loglevel=1 panic=-1 "

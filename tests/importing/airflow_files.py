@@ -15,8 +15,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from workflow.importing.reading import read
-from workflow.importing.report import Imported
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportResult
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/importing/airflow"
@@ -38,8 +38,8 @@ def own() -> dict[str, str]:
 
 
 @cache
-def import_of(name: str) -> Imported:
-    return read((own() if name in own() else examples())[name].encode(), name)
+def import_of(name: str) -> ImportResult:
+    return import_source((own() if name in own() else examples())[name].encode(), name)
 
 
 def recorded(question: str) -> dict[str, Any]:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from node.features.importers.converters.airflow.library import WORK_MAX
 from tests.importing.airflow_files import EXAMPLES, examples, import_of, recorded
 from tests.importing.numbers import Numbers, Row
-from workflow.importing.airflow.library import WORK_MAX
 
 _TABLE = [
     Row("`DAG`, `@dag`, `@asset`", "same", "One workflow each"),

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportResult
 from tests.importing.n8n_itself import N8n, n8n
 from tests.importing.running import run
-from workflow.importing.reading import read
-from workflow.importing.report import Imported
 
 FOLDER = Path(__file__).parents[1] / "data" / "importing" / "n8n"
 FILES = sorted((FOLDER / "workflows").glob("*.json"))
@@ -160,8 +160,8 @@ def by_us(server: Shop, text: str, cases: list[Any]) -> list[Tree]:
     return answers
 
 
-def _imported(workflows: list[Tree]) -> Imported:
-    return read(json.dumps(workflows).encode(), "flow.json")
+def _imported(workflows: list[Tree]) -> ImportResult:
+    return import_source(json.dumps(workflows).encode(), "flow.json")
 
 
 def _outputs_of(workflow: Tree) -> list[str]:

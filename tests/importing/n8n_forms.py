@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from node.features.importers.converters.n8n.models import LANGCHAIN
 from tests.importing.running import Ran, run
 from tests.importing.test_n8n_report import graph, imported, line, node
-from workflow.importing.n8n.models import LANGCHAIN
 
 START = node("Start", "manualTrigger")
 VALUES = [
@@ -164,7 +164,7 @@ def model_calls(credentials: Any = None) -> dict[str, Any]:
 
 
 def run_with_model(parsed: Any, url: str, items: Any) -> Ran:
-    from node.worker.user_steps import load_step_types
+    from node.worker.python_steps.user_steps import load_step_types
 
     made = imported(parsed)
     for step in made.workflows["flow"]["nodes"]:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from node.features.importers.converters.pipeline import import_source
 from tests.importing.n8n_cases import FILES, data
 from tests.importing.n8n_itself import VERSION
 from tests.importing.numbers import Numbers, Row
-from workflow.importing.reading import read
 
 TABLE = [
     Row("Manual Trigger, Execute Workflow Trigger", "same", "The `items` input, with one object per item"),
@@ -106,7 +106,7 @@ def numbers() -> Numbers:
         engine="n8n",
         title="n8n",
         files="custom workflows with the most used n8n nodes",
-        imports=[read(file.read_bytes(), file.name) for file in FILES],
+        imports=[import_source(file.read_bytes(), file.name) for file in FILES],
         compared=sum(map(len, data("answers").values())),
         compared_with=f"n8n {VERSION}",
         table=TABLE,

@@ -13,9 +13,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportResult
 from tests.importing import node_red_flows
-from workflow.importing.reading import read
-from workflow.importing.report import Imported
 
 VERSION = "4.1.18"
 TOOLS = Path(__file__).parents[2] / "build" / "tools"
@@ -60,11 +60,11 @@ def examples() -> dict[str, str]:
     }
 
 
-def imported_of(nodes: list[dict[str, Any]]) -> Imported:
-    return read(json.dumps(nodes).encode(), "flow.json", "node_red")
+def imported_of(nodes: list[dict[str, Any]]) -> ImportResult:
+    return import_source(json.dumps(nodes).encode(), "flow.json", "node_red")
 
 
-def workflow_of(imported: Imported, id: str) -> str:
+def workflow_of(imported: ImportResult, id: str) -> str:
     """Of a start."""
     return next(each.workflow for each in imported.constructs if id_of(each.name) == id)
 

@@ -16,12 +16,19 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+from node.features.importers.converters.node_red import node_types
 from tests.importing.node_red_cases import ENV, RECORDED, TOOLS, VERSION, Case, all_cases, echo_server, steady
-from workflow.importing.node_red import kinds
 
 FOLDER = TOOLS / "node-red"
 WAIT_S = 65  # an example has a delay of a minute
-_TYPES = {*kinds.STARTS, *kinds.WRITTEN, *kinds.WIRING, "tab", "group", "subflow"} - {"mqtt in", "mqtt out"}
+_TYPES = {
+    *node_types.START_CONVERTERS,
+    *node_types.CONVERTERS,
+    *node_types.PASS_THROUGH_TYPES,
+    "tab",
+    "group",
+    "subflow",
+} - {"mqtt in", "mqtt out"}
 
 
 def answers() -> dict[str, Any]:

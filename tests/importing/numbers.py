@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from workflow.importing.report import Imported, Verdict
+from node.features.importers.converters.report import ImportResult, Verdict
 
 
 @dataclass(frozen=True)
@@ -30,12 +30,12 @@ class Numbers:
     engine: str
     title: str
     files: str
-    imports: Sequence[Imported]
+    imports: Sequence[ImportResult]
     compared: int
     compared_with: str
     table: Sequence[Row]
     notes: Sequence[str] = field(default=())
 
 
-def verdicts_of(imports: Iterable[Imported]) -> Counter[Verdict]:
+def verdicts_of(imports: Iterable[ImportResult]) -> Counter[Verdict]:
     return Counter(construct.verdict for each in imports for construct in each.constructs)

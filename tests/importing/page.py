@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 
+from node.features.importers.converters.engines import ENGINES
 from tests.importing.numbers import Numbers, verdicts_of
-from workflow.importing.engines import ENGINES
 
 HERE = Path(__file__).parent
 PAGE = HERE.parents[1] / "docs" / "importing.md"
@@ -54,7 +54,7 @@ def _summary(engines: list[Numbers]) -> Iterator[str]:
     yield _row("---", *["---:"] * 6, "---")
     for each in engines:
         counts = verdicts_of(each.imports)
-        whole = sum(imported.is_whole for imported in each.imports)
+        whole = sum(imported.is_complete for imported in each.imports)
         figures = (len(each.imports), whole, *(counts[verdict] for verdict in _VERDICTS), each.compared)
         yield _row(each.title, *(f"{figure:,}" for figure in figures), each.compared_with)
     yield ""

@@ -19,26 +19,27 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import tests.packages  # noqa: F401 - puts them on the path
-from cli.local import _LocalAttempt
+from cli.executions.local_run import _LocalAttempt
 from node.coordinator.compiler import language_compiler
-from node.coordinator.definitions import Compiled
-from node.coordinator.inprocess import InProcess
-from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Effects
 from node.coordinator.state.state import AttemptKey
 from node.coordinator.state.tables import encode
-from node.worker.http_client import AiohttpClient
-from node.worker.user_steps import current_attempt, load_step_types
-from workflow import codec, payload
-from workflow.errors import StepFailed
-from workflow.execute import run_segment
-from workflow.importing.report import Imported
-from workflow.messages import SegmentResult, StepError, Task
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import Services, Settings, StepType
-from workflow.steps.registry import LEVEL1
-from workflow.values import from_json, to_json
+from node.features.importers.converters.report import ImportResult
+from node.language import codec
+from node.language.errors import StepFailed
+from node.language.loading import loader
+from node.language.messages import SegmentResult, StepError, Task
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import Services, Settings, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.values import from_json, to_json
+from node.worker.http_steps.client import AiohttpClient
+from node.worker.python_steps.user_steps import current_attempt, load_step_types
 
 LANGUAGES = ("jq", "jsonata", "javascript")
 RUN_S_MAX = 120
@@ -59,13 +60,13 @@ class Ran:
     waited_s: float
 
 
-def run(imported: Imported, inputs: Mapping[str, Any] | None = None, **options: Any) -> Ran:
+def run(imported: ImportResult, inputs: Mapping[str, Any] | None = None, **options: Any) -> Ran:
     """`running`, for a test that has no event loop."""
     return asyncio.run(running(imported, inputs, **options))
 
 
 async def running(
-    imported: Imported,
+    imported: ImportResult,
     inputs: Mapping[str, Any] | None = None,
     *,
     workflow: str = "",
@@ -124,8 +125,8 @@ def _language_steps() -> dict[str, StepType]:
     return {name: each for name, each in loaded.items() if name.partition(".")[0] in LANGUAGES}
 
 
-def _built(text: str, registry: Mapping[str, StepType]) -> tuple[Compiled, Plan]:
-    plan = compile_plan(payload.load(text, registry=registry), _SETTINGS)
+def _built(text: str, registry: Mapping[str, StepType]) -> tuple[CompiledDefinition, Plan]:
+    plan = compile_plan(loader.load(text, registry=registry), _SETTINGS)
     compiled = language_compiler(registry, _SETTINGS)(text.encode())
     return replace(compiled, control=plan.control(), control_bytes=encode(plan.control())), plan
 
@@ -166,26 +167,28 @@ class _LogSteps(logging.Handler):
             )
 
 
-class _World(InProcess):
+class _World(InProcessEngine):
     """With registered workflows and signals, and a clock that does not keep anybody waiting."""
 
-    def __init__(self, main: Compiled, run_task: Any, clock: _JumpingClock, signals: Sequence[Any]) -> None:
+    def __init__(
+        self, main: CompiledDefinition, run_task: Any, clock: _JumpingClock, signals: Sequence[Any]
+    ) -> None:
         super().__init__(main, run_task, clock)
         self._jumping = clock
         self._signals = list(signals)
         self._changes = 0
 
-    def register(self, id: str, compiled: Compiled) -> None:
+    def register(self, id: str, compiled: CompiledDefinition) -> None:
         put = c.PutDefinition(compiled.plan, compiled.payload, compiled.control_bytes)
-        self.do(put, c.RegisterWorkflow(id, compiled.plan, "", ""))
+        self.apply_commands(put, c.RegisterWorkflow(id, compiled.plan, "", ""))
 
-    def _hand_out(self) -> None:
+    def _dispatch(self) -> None:
         if self._execution is None or self._ended.done():
             return
         while self._signals:
             name, value = self._signals.pop(0)
-            self.do(c.Signal(self._execution.id, name, codec.encode(from_json(value))))
-        super()._hand_out()
+            self.apply_commands(c.Signal(self._execution.id, name, codec.encode(from_json(value))))
+        super()._dispatch()
         asyncio.get_running_loop().call_soon(self._jump_if_idle, self._changes)
 
     def _perform(self, fx: Effects) -> None:
@@ -218,4 +221,4 @@ class _World(InProcess):
             result = SegmentResult({}, (), None, {}, StepError(code, code, step))
         finally:
             del self._running[key]
-        self.do(c.Completed(*key, result))
+        self.apply_commands(c.Completed(*key, result))

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from workflow.source import read_source
+from node.language.loading.source import read_source
 
 FOLDER = Path(__file__).parents[3] / "shared" / "public" / "serverless-workflow"
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from node.features.importers.converters.pipeline import import_source
 from tests.importing.numbers import Numbers, Row
 from tests.importing.serverless_files import FOLDER, examples, scenarios
-from workflow.importing.reading import read
 
 TABLE = [
     Row(
@@ -77,7 +77,7 @@ def numbers() -> Numbers:
         title="Serverless Workflow",
         files=f"the {len(scenarios())} scenarios of the specification's conformance kit "
         f"and its {len(examples())} examples",
-        imports=[read(content, "workflow.yaml") for content in files],
+        imports=[import_source(content, "workflow.yaml") for content in files],
         compared=len(scenarios()),
         compared_with="The expected outputs of the scenarios",
         table=TABLE,

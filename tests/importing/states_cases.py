@@ -15,9 +15,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from node.features.importers.converters.report import Tree
+from node.language.errors import StepFailed
 from tests.importing.states_own import OWN
-from workflow.errors import StepFailed
-from workflow.importing.report import Tree
 
 ROOT = Path(__file__).parents[2]
 PUBLIC = ROOT.parent / "shared/public/states-language/src/__tests__/definitions"

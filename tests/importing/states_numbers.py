@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from node.features.importers.converters.pipeline import import_source
 from tests.importing.numbers import Numbers, Row
 from tests.importing.states_cases import CANNOT_RUN, PUBLIC, RIGHT, cases, public
 from tests.importing.states_own import OWN
-from workflow.importing.reading import read
 
 _TABLE = [
     Row("Pass, Succeed, Fail, Wait", "same", "`expression`, `fail`, `delay`"),
@@ -60,7 +60,7 @@ def numbers() -> Numbers:
         engine="states",
         title="Amazon States Language",
         files="the valid definitions in the tests of `asl-validator`",
-        imports=[read(path.read_bytes(), path.name) for path in paths],
+        imports=[import_source(path.read_bytes(), path.name) for path in paths],
         compared=runs - len(RIGHT),
         compared_with="The interpreter in `moto`",
         table=_TABLE,

@@ -17,17 +17,17 @@ from zipfile import ZipFile
 import pytest
 from hatchling.builders.wheel import WheelBuilder
 
-from node.features.schedules.definition import definition_of
-from node.worker.user_steps import load_step_types
+from node.features.importers.converters.airflow.interpreter import DagFileInterpreter
+from node.features.importers.converters.airflow.source import DagSource
+from node.features.importers.converters.airflow.trigger_rules import rule_of
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportedConstruct, ImportResult, NotImportable
+from node.features.triggers.definition import definition_of
+from node.worker.python_steps.user_steps import load_step_types
 from tests.importing.airflow_files import ROOT, asked_of_airflow, examples, import_of, own, recorded
 from tests.importing.running import Ran, run
 from tests.transcripts import Transcribed, transcribed
 from thaiyyal import step_types
-from workflow.importing.airflow.rules import rule_of
-from workflow.importing.airflow.source import Source
-from workflow.importing.airflow.walk import Walk
-from workflow.importing.reading import read
-from workflow.importing.report import Construct, Imported, NotImportable
 
 needs_examples = pytest.mark.skipif(
     not examples(), reason="the examples of Airflow are not unpacked: `make soak`"
@@ -45,15 +45,15 @@ from elsewhere import build
 NO_TASKS = ("DAG", "TaskGroup", "Label", "setting", "parameter", "code")
 
 
-def imported(text: str) -> Imported:
-    return read((HEAD + textwrap.dedent(text)).encode(), "nightly.py")
+def imported(text: str) -> ImportResult:
+    return import_source((HEAD + textwrap.dedent(text)).encode(), "nightly.py")
 
 
-def tasks_of(made: Imported, workflow: str) -> list[Construct]:
+def tasks_of(made: ImportResult, workflow: str) -> list[ImportedConstruct]:
     return [each for each in made.constructs if each.workflow == workflow and each.kind not in NO_TASKS]
 
 
-def as_airflow_says(made: Imported, workflow: str) -> dict[str, Any]:
+def as_airflow_says(made: ImportResult, workflow: str) -> dict[str, Any]:
     """Read from the edges and policies: for each task those before it, and its retries."""
     tree, tasks = made.workflows[workflow], tasks_of(made, workflow)
     owners = {step: task.name for task in tasks for step in task.steps}
@@ -68,7 +68,7 @@ def as_airflow_says(made: Imported, workflow: str) -> dict[str, Any]:
     }
 
 
-def ran(made: Imported, workflow: str = "", inputs: Any = None, **bodies: str) -> Ran:
+def ran(made: ImportResult, workflow: str = "", inputs: Any = None, **bodies: str) -> Ran:
     """With its package loaded. `bodies`: what stubs are filled with."""
     types = {}
     for path, text in made.files.items():
@@ -95,7 +95,7 @@ def test_tasks_order_and_retries_are_those_that_airflow_reads(name: str) -> None
         }
     found = {
         dag.id: {task.id: rule_of(task) for task in dag.tasks.values()}
-        for dag in Walk(Source((examples() | own())[name]), name[:-3]).library.dags
+        for dag in DagFileInterpreter(DagSource((examples() | own())[name]), name[:-3]).library.dags
     }
     assert found == {
         dag_id: {task: rule for task, (_, rule, _) in tasks.items()} for dag_id, tasks in theirs.items()
@@ -262,7 +262,7 @@ def test_what_only_running_would_tell_is_reported_and_nothing_of_the_dag_runs(li
 )
 def test_a_schedule_is_a_file_that_schedules_takes(options: str, when: Any) -> None:
     made = imported(f'with DAG("My Dag", {options}): Empty(task_id="b")')
-    assert made.is_whole == (when is not None)
+    assert made.is_complete == (when is not None)
     if when:
         definition_of(made.files["my-dag.schedule.json"].encode())
         assert json.loads(made.files["my-dag.schedule.json"])["when"] == when
@@ -297,7 +297,7 @@ def test_passwords_in_the_file_stay_behind() -> None:
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_file_saved_on_windows_gives_the_same(encoding: str) -> None:
-    assert read((HEAD + FLOW).replace("\n", "\r\n").encode(encoding), "nightly.py") == imported(FLOW)
+    assert import_source((HEAD + FLOW).replace("\n", "\r\n").encode(encoding), "nightly.py") == imported(FLOW)
 
 
 @pytest.mark.parametrize(

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from node.features.schedules.definition import definition_of
-from node.features.schedules.starting import filled
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportedConstruct, ImportResult
+from node.features.triggers.definition import definition_of
+from node.features.triggers.run_requests import render_inputs
+from node.language import codec
 from tests.importing.test_airflow import ran
 from tests.transcripts import transcribed
-from workflow import codec
-from workflow.importing.reading import read
-from workflow.importing.report import Construct, Imported
 
 EITHER = "from airflow import DAG"
 AIRFLOW_2 = "from airflow import DAG; from airflow.operators.dummy import DummyOperator"
@@ -22,7 +22,7 @@ WITH_FALLBACK = "try:\n    from airflow.sdk import DAG\nexcept ImportError:\n   
 TIME = "2026-03-30T00:00:00+00:00"
 
 
-def imported(imports: str, options: str, body: str = "pass") -> Imported:
+def imported(imports: str, options: str, body: str = "pass") -> ImportResult:
     head = """
 import os, pendulum
 from datetime import timedelta
@@ -32,19 +32,19 @@ from airflow.operators.bash import BashOperator
 from airflow.timetables.interval import CronDataIntervalTimetable
 from airflow.timetables.trigger import CronTriggerTimetable
 """
-    return read(f'{head}{imports}\nwith DAG("a", {options}):\n    {body}\n'.encode(), "a.py")
+    return import_source(f'{head}{imports}\nwith DAG("a", {options}):\n    {body}\n'.encode(), "a.py")
 
 
-def schedule_of(made: Imported) -> Construct | None:
+def schedule_of(made: ImportResult) -> ImportedConstruct | None:
     return next((each for each in made.constructs if each.name == "schedule"), None)
 
 
-def scheduled_inputs(made: Imported, time: str = TIME) -> Any:
+def scheduled_inputs(made: ImportResult, time: str = TIME) -> Any:
     """Return the inputs of the run at `time`, whose previous run was long ago."""
     text = made.files["a.schedule.json"]
     definition_of(text.encode())
     schedule = {"time": time, "since": "2020-01-01T00:00:00+00:00"}
-    return codec.decode(filled(codec.encode(json.loads(text)["inputs"]), schedule) or b"")
+    return codec.decode(render_inputs(codec.encode(json.loads(text)["inputs"]), schedule) or b"")
 
 
 @pytest.mark.parametrize(

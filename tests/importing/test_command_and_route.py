@@ -7,9 +7,9 @@ import shlex
 
 import pytest
 
-from cli.exits import Stop
-from cli.package_index import Index
-from cli.package_wheels import Gathering
+from cli.common.exits import Stop
+from cli.integrations.package_index import PackageIndex
+from cli.integrations.package_wheels import WheelCollector
 from tests.embedded_node import embedded_node, run_cli
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
@@ -47,10 +47,10 @@ def test_the_package_that_the_report_names_comes_with_the_program(tmp_path):
     done = importing(tmp_path, HEAD + 'do: [{sum: {set: {all: "${ .n | add }"}}}]')
     words = shlex.split(done.stdout.partition("Next\n")[2].splitlines()[0], comments=True)
     assert words[1:] == ["packages", "add", "thaiyyal-jq"]
-    index = Index(tmp_path, is_off=True)
-    assert Gathering(words[-1], index, folders=(), lock=None).name == words[-1]
+    index = PackageIndex(tmp_path, is_off=True)
+    assert WheelCollector(words[-1], index, folders=(), lock=None).name == words[-1]
     with pytest.raises(Stop, check=transcribed()):
-        Gathering("thaiyyal-other", index, folders=(), lock=None)
+        WheelCollector("thaiyyal-other", index, folders=(), lock=None)
 
 
 def test_what_is_not_carried_over_is_written_and_told_with_status_1(tmp_path):

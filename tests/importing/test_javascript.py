@@ -3,8 +3,8 @@
 import pytest
 from py_mini_racer import MiniRacer
 
-from workflow.importing.javascript import with_braces_apart
-from workflow.packages.data import looks_like_template
+from node.features.importers.converters.javascript import escape_double_braces
+from node.language.packages.step_data import looks_like_template
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from workflow.packages.data import looks_like_template
     ],
 )
 def test_it_looks_like_no_template_and_gives_the_same(script):
-    apart = with_braces_apart(script)
+    apart = escape_double_braces(script)
     assert (looks_like_template(script), looks_like_template(apart)) == (True, False)
     with MiniRacer() as one, MiniRacer() as other:
         assert one.eval(apart) == other.eval(script)

@@ -6,31 +6,41 @@ import random
 
 import pytest
 
+from node.features.importers.converters.builder import ImportBuilder
+from node.features.importers.converters.jumps import (
+    JumpState,
+    LoopNestingError,
+    StateCycle,
+    StateExit,
+    find_cycles,
+    materialize_exit,
+    reachable_states,
+    wire,
+)
+from node.features.importers.converters.report import ImportResult
 from tests.importing.running import run
 from tests.transcripts import transcribed
-from workflow.importing.building import Building
-from workflow.importing.jumps import Loop, NoLoop, State, Way, handed_on, loops_of, reached, wire
-from workflow.importing.report import Imported
 
 Graph = dict[str, list[str | None]]
 
 
-def wired(graph: Graph, **options: int) -> Imported:
+def wired(graph: Graph, **options: int) -> ImportResult:
     """Each state notes its name, and takes the way that the next number of `inputs.ways` says."""
-    building = Building("test")
+    building = ImportBuilder("test")
     flow = building.workflow("test")
     start = flow.step("start", "expression", {"expression": "[]"})
     states = {}
-    for name in reached("a", {name: [to for to in ways if to] for name, ways in graph.items()}):
+    for name in reachable_states("a", {name: [to for to in ways if to] for name, ways in graph.items()}):
         ways = graph[name]
         chosen = f"inputs.ways[length(input)] % {len(ways)}"
         cases = [{"when": f"{chosen} == {at}", "output_path": f"way_{at}"} for at in range(len(ways))]
         step = flow.step(name, "switch", {"cases": cases})
-        states[name] = State(
-            step, [Way(step, to, f"way_{at}", f'input.value + ["{name}"]') for at, to in enumerate(ways)]
+        states[name] = JumpState(
+            step,
+            [StateExit(step, to, f"way_{at}", f'input.value + ["{name}"]') for at, to in enumerate(ways)],
         )
-    for way in wire(flow, Way(start, "a"), states, **options).ends:
-        handed_on(flow, way)
+    for way in wire(flow, StateExit(start, "a"), states, **options).ends:
+        materialize_exit(flow, way)
     return building.imported
 
 
@@ -48,12 +58,12 @@ def test_any_graph_visits_its_states_in_the_order_of_its_jumps(seed: int) -> Non
 
 def test_only_states_that_reach_each_other_are_a_loop() -> None:
     nexts = {"a": ["b", "c"], "b": ["c"], "c": ["b", "d"], "d": ["e"], "e": ["e", "f"], "f": []}
-    assert loops_of("a", nexts) == [Loop(("b", "c"), ("b", "c")), Loop(("e",), ("e",))]
-    assert loops_of("a", {"a": ["b", "c"], "b": ["c"], "c": []}) == []
+    assert find_cycles("a", nexts) == [StateCycle(("b", "c"), ("b", "c")), StateCycle(("e",), ("e",))]
+    assert find_cycles("a", {"a": ["b", "c"], "b": ["c"], "c": []}) == []
 
 
 def test_a_long_ring_needs_no_recursion() -> None:
-    (loop,) = loops_of("0", {str(at): [str((at + 1) % 5000)] for at in range(5000)})
+    (loop,) = find_cycles("0", {str(at): [str((at + 1) % 5000)] for at in range(5000)})
     assert (len(loop.states), loop.heads) == (5000, ("0",))
 
 
@@ -65,5 +75,5 @@ def test_what_jumps_for_ever_fails() -> None:
 
 def test_a_jump_below_too_many_loops_is_refused() -> None:
     wired({"a": [None]}, depth=16)
-    with pytest.raises(NoLoop, check=transcribed("16")):
+    with pytest.raises(LoopNestingError, check=transcribed("16")):
         wired({"a": ["a", None]}, depth=16)

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from node.features.importers.converters.n8n.dates import FORMAT_TOKENS
 from tests.importing.n8n_cases import FILES, all_by_n8n, by_n8n, by_us, data, shop
 from tests.importing.n8n_forms import comparisons, in_berlin, model_calls, run_at, run_with_model, values_of
 from tests.importing.n8n_itself import FOLDER, install, n8n
@@ -18,7 +19,6 @@ from tests.importing.n8n_numbers import numbers
 from tests.importing.running import run
 from tests.postgres import POSTGRES
 from tests.seeds import some
-from workflow.importing.n8n.dates import FORMAT_TOKENS
 
 CASES, ANSWERS = data("cases"), data("answers")
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -58,7 +58,7 @@ def test_each_node_setting_and_pin_of_a_file_is_in_its_report_once():
             names += [*workflow["settings"], *workflow.get("pinData", ())]
             names += [node["name"] for node in workflow["nodes"]]
         assert sorted(each.name for each in imported.constructs) == sorted(names)
-        assert imported.is_whole
+        assert imported.is_complete
         for each in imported.constructs:
             assert bool(each.how) == (each.verdict != "same")
             assert set(each.steps) <= {step["id"] for step in imported.workflows[each.workflow]["nodes"]}
@@ -139,7 +139,7 @@ def test_dates_have_the_values_that_luxon_gives():
 @with_n8n
 def test_queries_read_and_write_the_rows_that_they_do_in_n8n(started):
     import thaiyyal_postgres
-    from node.worker.user_steps import load_step_types
+    from node.worker.python_steps.user_steps import load_step_types
     from tests.importing import n8n_database
     from tests.importing.test_n8n_report import imported, line, node
 

@@ -125,7 +125,7 @@ def test_a_chain_sends_its_messages_and_the_options_of_its_model():
     options = {"temperature": 0.5, "max_tokens": 9, "top_p": 0.25}
     assert request["body"] == {"model": "small", "messages": messages, **options}
     made = imported(parsed)
-    assert made.is_whole
+    assert made.is_complete
     assert [each.type for each in made.to_make if each.kind == "connection"] == ["llm"]
 
 

@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
+from node.features.importers.converters.report import ImportResult
 from tests.importing.running import run
 from tests.importing.test_n8n_report import edit, graph, imported, line, node, said, when_paid
 from tests.transcripts import transcribed
-from workflow.importing.report import Imported
 
 START = node("Start", "manualTrigger")
 
 
-def replaced(parsed: Any, **expressions: str) -> Imported:
+def replaced(parsed: Any, **expressions: str) -> ImportResult:
     """Import a workflow, and replace every placeholder with the expression that is given for its ID."""
     made = imported(parsed)
     for step in made.workflows["flow"]["nodes"]:

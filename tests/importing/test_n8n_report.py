@@ -10,12 +10,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.features.schedules.definition import ScheduleBody
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportResult, NotImportable
+from node.features.triggers.definition import ScheduleBody
 from tests.importing.n8n_cases import SHOP, shop
 from tests.importing.running import run
 from tests.transcripts import transcribed
-from workflow.importing.reading import read
-from workflow.importing.report import Imported, NotImportable
 
 KEY = "k3y-of-the-shop-0123456789"
 
@@ -49,11 +49,11 @@ def when_paid(name: str = "Paid"):
     return node(name, "if", 2.2, {"conditions": {"conditions": [condition]}})
 
 
-def imported(parsed: Any) -> Imported:
-    return read(json.dumps(parsed).encode(), "flow.json")
+def imported(parsed: Any) -> ImportResult:
+    return import_source(json.dumps(parsed).encode(), "flow.json")
 
 
-def said(made: Imported, name: str):
+def said(made: ImportResult, name: str):
     return next(each for each in made.constructs if each.name == name)
 
 
@@ -245,7 +245,7 @@ def test_edges_that_meet_again_and_again_do_not_double_the_workflow():
     made = imported(
         graph(nodes, *[(a, b) for before, after in pairwise(names) for a in before for b in after])
     )
-    assert made.is_whole
+    assert made.is_complete
     assert len(json.dumps(made.workflows)) < 200_000
 
 
@@ -258,12 +258,12 @@ def test_many_triggers_before_one_big_node_are_refused():
 
 def test_the_options_of_a_webhook_that_are_left_out_are_named() -> None:
     hook = node("Hook", "webhook", 2, {"options": {"ignoreBots": True, "responseData": "ok"}})
-    made = read(json.dumps({"nodes": [hook], "connections": {}}).encode())
+    made = import_source(json.dumps({"nodes": [hook], "connections": {}}).encode())
     assert made.constructs[0].how == transcribed("ignoreBots, responseData")
 
 
 def test_a_connection_to_a_node_that_is_not_in_the_file_is_reported() -> None:
-    made = read(json.dumps(graph([node("Start", "manualTrigger")], ("Start", "Gone"))).encode())
+    made = import_source(json.dumps(graph([node("Start", "manualTrigger")], ("Start", "Gone"))).encode())
     assert ("Start to Gone", "different") in [(each.name, each.verdict) for each in made.constructs]
 
 
@@ -295,11 +295,11 @@ def test_a_node_that_fails_in_another_way_is_not_reported_as_the_same(given):
     assert said(imported(line(given)), "It").verdict == "different"
 
 
-def connections_of(made: Imported) -> dict[str, str]:
+def connections_of(made: ImportResult) -> dict[str, str]:
     return {each.name: each.type for each in made.to_make if each.kind == "connection"}
 
 
-def data_of(made: Imported, step_id: str):
+def data_of(made: ImportResult, step_id: str):
     return next(step["data"] for step in made.workflows["flow"]["nodes"] if step["id"] == step_id)
 
 

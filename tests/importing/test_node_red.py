@@ -11,16 +11,16 @@ from collections import Counter
 import msgspec
 import pytest
 
-from node.features.schedules.definition import ScheduleBody
+from node.features.importers.converters import node_red
+from node.features.importers.converters.node_red import graph
+from node.features.importers.converters.report import NotImportable
+from node.features.triggers.definition import ScheduleBody
 from tests.importing import node_red_cases as cases
 from tests.importing import node_red_itself
 from tests.importing.node_red_cases import id_of, imported_of, workflow_of
 from tests.importing.node_red_flows import FLOWS, debug, delay, function, inject, node, row, rule
 from tests.importing.running import run
 from tests.transcripts import transcribed
-from workflow.importing import node_red
-from workflow.importing.node_red import places
-from workflow.importing.report import NotImportable
 
 RECORDED = json.loads(cases.RECORDED.read_text(encoding="utf-8"))
 SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
@@ -147,7 +147,7 @@ def test_what_is_not_carried_over_fails_when_a_message_comes_and_no_catch_takes_
     )
     assert step["type"] == "fail"
     assert step["_source"] == {name: each for name, each in nodes[3].items() if name != "credentials"}
-    assert not imported.is_whole
+    assert not imported.is_complete
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def test_nodes_that_nothing_reaches_are_in_the_report_and_in_no_workflow():
     assert len(imported.workflows) == 1
     assert how(imported, "alone") == transcribed()
     assert "disabled" in how(imported, "never")
-    assert imported.is_whole
+    assert imported.is_complete
 
 
 @pytest.mark.parametrize(
@@ -254,7 +254,7 @@ def test_keys_become_secrets_that_only_the_request_gets(address):
     ran = run(imported, secrets={"SHOP_API_KEY": "first-value", "SIGN_AUTHORIZATION": "second-value"})
     (asked,) = ran.output["debug"]["debug"]
     assert (asked["path"], asked["authorization"]) == ("/json?api_key=first-value", "Bearer second-value")
-    assert imported.is_whole
+    assert imported.is_complete
 
 
 def test_starts_bring_their_schedules_and_their_connection():
@@ -311,6 +311,6 @@ def _doubling(levels):
     ],
 )
 def test_a_file_that_cannot_be_imported_is_refused_with_the_reason(nodes, text, monkeypatch):
-    monkeypatch.setattr(places, "WIRES_MAX", 1000)
+    monkeypatch.setattr(graph, "WIRES_MAX", 1000)
     with pytest.raises(NotImportable, check=text):
         imported_of(nodes)

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportResult
 from tests.importing.node_red_cases import imported_of
 from tests.importing.node_red_flows import debug, delay, inject, node
 from tests.importing.running import run
 from tests.transcripts import transcribed
-from workflow.importing.reading import read
-from workflow.importing.report import Imported
 
 
-def replace_placeholders(imported: Imported, **replacements: Any) -> Imported:
+def replace_placeholders(imported: ImportResult, **replacements: Any) -> ImportResult:
     """Replace all placeholders, given by step ID. A string is an expression, and a tuple is a type with its data."""
     steps = {
         step["id"]: step
@@ -36,13 +36,13 @@ def replace_placeholders(imported: Imported, **replacements: Any) -> Imported:
     return imported
 
 
-def output_of(imported: Imported, inputs: Any = None) -> Any:
+def output_of(imported: ImportResult, inputs: Any = None) -> Any:
     ran = run(imported, inputs)
     assert ran.status == "completed", ran.error
     return ran.output
 
 
-def instructions(imported: Imported) -> str:
+def instructions(imported: ImportResult) -> str:
     return "\n".join(each.how for each in imported.constructs if each.verdict == "not_carried_over")
 
 
@@ -111,8 +111,8 @@ def test_a_node_red_replacement_waits_for_a_delayed_message():
     assert (ran.status, round(ran.waited_s, -1)) == ("completed", 90)
 
 
-def serverless(text: str) -> Imported:
-    return read(f"document: {{dsl: 1.0.0, name: w}}\n{text}".encode(), "w.yaml")
+def serverless(text: str) -> ImportResult:
+    return import_source(f"document: {{dsl: 1.0.0, name: w}}\n{text}".encode(), "w.yaml")
 
 
 @pytest.mark.parametrize(("is_due", "then", "result"), [("true", "large", 61), ("false", "small", -30)])
@@ -155,8 +155,8 @@ do:
     assert output_of(replace_placeholders(imported, pump=replacement)) == result
 
 
-def states(**states: Any) -> Imported:
-    return read(json.dumps({"StartAt": next(iter(states)), "States": states}).encode(), "w.asl.json")
+def states(**states: Any) -> ImportResult:
+    return import_source(json.dumps({"StartAt": next(iter(states)), "States": states}).encode(), "w.asl.json")
 
 
 def test_states_replacements_receive_their_arguments_and_give_their_results():
@@ -236,7 +236,7 @@ with DAG("a"):
     branch >> [scaled, Report(task_id="empty", text="nothing")]
     Report(task_id="report", values=scaled.output, text=f"in {UNIT}")
 """
-    imported = read(text.encode(), "a.py")
+    imported = import_source(text.encode(), "a.py")
     assert instructions(imported) == transcribed("_source.arguments")
     given = {
         step["id"]: step["_source"]["arguments"]

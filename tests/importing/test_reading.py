@@ -9,16 +9,16 @@ import random
 
 import pytest
 
+from node.features.importers.converters.builder import ImportBuilder, UniqueNameGenerator
+from node.features.importers.converters.credentials import remove_credentials
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import SOURCE_BYTES_MAX, NotImportable
+from node.features.importers.converters.validation import ensure_loadable
+from node.language.loading.source import read_source
 from tests.importing.running import run
 from tests.importing.serverless_files import examples
 from tests.importing.serverless_server import serving
 from tests.transcripts import transcribed
-from workflow.importing.building import Building, Names
-from workflow.importing.keys import take_keys_out
-from workflow.importing.loading import make_it_load
-from workflow.importing.reading import read
-from workflow.importing.report import SOURCE_BYTES_MAX, NotImportable
-from workflow.source import read_source
 
 KEY = "q7Zx9Lm2Vb4Nc8Rt5Yw1Kp"
 URL = f"https://shop.example/orders?api_key={KEY}"
@@ -113,12 +113,12 @@ TEXTS = {engine: json.dumps(file, indent=1, ensure_ascii=False) for engine, file
 @pytest.mark.parametrize("engine", TEXTS)
 def test_a_file_tells_its_engine_however_it_is_saved_and_its_key_stays_behind(engine):
     text = TEXTS[engine]
-    imported = read(text.encode())
+    imported = import_source(text.encode())
     assert imported.engine == engine
     assert KEY not in repr(imported)
     assert "secret" in {each.kind for each in imported.to_make}
     for content in (text.encode("utf-8-sig"), text.encode("utf-16"), text.replace("\n", "\r\n").encode()):
-        assert read(content) == imported
+        assert import_source(content) == imported
 
 
 @pytest.mark.parametrize(
@@ -140,7 +140,7 @@ def test_a_file_tells_its_engine_however_it_is_saved_and_its_key_stays_behind(en
 )
 def test_what_cannot_be_imported_is_told_why(content, engine, said):
     with pytest.raises(NotImportable, check=said):
-        read(content, engine=engine)
+        import_source(content, engine=engine)
 
 
 PASS = {"Type": "Pass", "End": True}
@@ -169,9 +169,9 @@ N8N_NODE = {"id": "1", "name": "Start", "type": "n8n-nodes-base.manualTrigger"}
 def test_a_file_that_almost_has_a_known_format_is_told_what_is_missing(engine, file, said):
     content = (file if isinstance(file, str) else json.dumps(file)).encode()
     with pytest.raises(NotImportable, check=said) as detected:
-        read(content)
+        import_source(content)
     with pytest.raises(NotImportable) as named:
-        read(content, engine=engine)
+        import_source(content, engine=engine)
     assert str(named.value) == str(detected.value)
 
 
@@ -179,11 +179,11 @@ def test_functions_that_multiply_end_at_the_bound_of_steps():
     functions = {f"f{n}": {"do": [{name: {"call": f"f{n + 1}"}} for name in "ab"]} for n in range(40)}
     file = serverless(first={"call": "f0"}) | {"use": {"functions": functions | {"f40": {"do": []}}}}
     with pytest.raises(NotImportable, check=transcribed()):
-        read(json.dumps(file).encode())
+        import_source(json.dumps(file).encode())
 
 
 def test_ids_are_readable_and_never_given_twice():
-    names = Names()
+    names = UniqueNameGenerator()
     wishes = ("Get HTTPOrders", "get-http-orders", "get_http_orders_2", "Größe", "2nd", "ส่ง", "null")
     assert [names.new(each) for each in wishes] == [
         *(
@@ -215,7 +215,7 @@ def test_ids_are_readable_and_never_given_twice():
 )
 def test_a_key_in_a_request_becomes_a_secret_that_is_named(task):
     other = {"run": {"shell": {"command": f"echo {KEY}"}}}
-    imported = read(json.dumps(serverless(send=task, other=other)).encode())
+    imported = import_source(json.dumps(serverless(send=task, other=other)).encode())
     assert KEY not in repr(imported)
     name = next(each.name for each in imported.to_make if each.kind == "secret")
     (sent,) = [step for step in imported.workflows["w"]["nodes"] if step["type"] == "http"]
@@ -228,8 +228,8 @@ def test_what_is_no_key_stays():
     task = request(
         "https://ann@shop.example/a1b2?key=name&code=TH&max_tokens=5&pageToken=abc", headers=headers
     )
-    imported = read(json.dumps(serverless(send=task)).encode())
-    plain = read(json.dumps(serverless(send=request("https://shop.example/"))).encode())
+    imported = import_source(json.dumps(serverless(send=task)).encode())
+    plain = import_source(json.dumps(serverless(send=request("https://shop.example/"))).encode())
     assert [(each.verdict, each.how) for each in imported.constructs] == [
         ("different", plain.constructs[0].how)
     ]
@@ -239,7 +239,7 @@ def test_what_is_no_key_stays():
 def test_with_its_secrets_a_request_is_sent_as_it_was_written():
     with serving() as server:
         address = f"{server.url}/echo/hooks/{KEY}?a=1&token=b%2Fc".replace("//", "//ann:pw@")
-        imported = read(
+        imported = import_source(
             json.dumps(serverless(send=request(address, headers={"X-Token": "Token t-1"}))).encode()
         )
         names = [each.name for each in imported.to_make]
@@ -260,24 +260,24 @@ def test_with_its_secrets_a_request_is_sent_as_it_was_written():
     ],
 )
 def test_a_step_that_cannot_read_its_key_as_a_secret_does_not_run(type, data):
-    building = Building("any")
+    building = ImportBuilder("any")
     flow = building.workflow("w")
     flow.report("A", "any", "same", steps=[flow.step("a", type, data)])
     flow.step("caught", "renderer", after="a", port="error")
-    take_keys_out(building.imported)
+    remove_credentials(building.imported)
     assert KEY not in repr(building.imported)
-    assert not building.imported.is_whole
+    assert not building.imported.is_complete
     assert run(building.imported).error.code == "not_carried_over"
 
 
 def test_a_step_that_the_loader_refuses_is_not_carried_over_and_the_rest_is():
-    building = Building("any")
+    building = ImportBuilder("any")
     flow = building.workflow("w")
     flow.report(
         "A", "any", "same", steps=[flow.step("a", "javascript.run", {"code": "return '{{ input.a }}'"})]
     )
     flow.report("B", "any", "same", steps=[flow.step("b", "renderer", after="a", port="error")])
-    make_it_load(building.imported)
+    ensure_loadable(building.imported)
     assert [each.verdict for each in building.imported.constructs] == ["not_carried_over", "same"]
     assert run(building.imported).error.code == "not_carried_over"
 
@@ -320,7 +320,7 @@ def test_a_damaged_file_is_imported_or_refused_and_nothing_else(engine):
         else:
             text = json.dumps(mutated(rng.choice(files), rng))
         try:
-            imported = read(text.encode(), engine=engine)
+            imported = import_source(text.encode(), engine=engine)
         except NotImportable:
             continue
         imported_count += 1
@@ -373,7 +373,7 @@ def code(text):
     ],
 )
 def test_a_key_that_a_step_only_sets_stays_behind_and_that_step_does_not_run(file):
-    imported = read(json.dumps(file).encode())
+    imported = import_source(json.dumps(file).encode())
     assert KEY not in repr(imported)
     assert "secret" in {each.kind for each in imported.to_make}
     assert run(imported).error.code == "not_carried_over"
@@ -397,7 +397,7 @@ def test_a_key_that_a_step_only_sets_stays_behind_and_that_step_does_not_run(fil
 def test_a_key_in_code_that_is_only_shown_stays_behind(line):
     line = line.replace("KEY'", f"{KEY}'") if "_KEY" in line else line.replace("KEY", KEY)
     text = f"{DAG}    @task\n    def stub():\n        {line}\n    stub()\n    BashOperator(task_id='b', env={line!r})"
-    imported = read(f"from airflow.sdk import task\n{text}".replace(URL, "").encode())
+    imported = import_source(f"from airflow.sdk import task\n{text}".replace(URL, "").encode())
     assert KEY not in repr(imported)
     assert "[secret " in imported.files["imported_tasks/imported_tasks_steps.py"]
 
@@ -405,14 +405,16 @@ def test_a_key_in_code_that_is_only_shown_stays_behind(line):
 def test_what_only_names_a_key_in_code_stays():
     text = """const token = answer2.data.access_token, secret = sha256(body), auth = 'required';
         return [{token: 'access_token', password: 'password', key: 'address_line_1_street', apiKey: keyOfShop2}]"""
-    assert read(json.dumps(after_start(code(text), sets("token", "={{ $json.token2 }}"))).encode()).is_whole
+    assert import_source(
+        json.dumps(after_start(code(text), sets("token", "={{ $json.token2 }}"))).encode()
+    ).is_complete
 
 
 def test_a_key_that_node_red_puts_into_a_payload_is_not_sent_as_its_mark():
     with serving() as server:
         made = {"id": "a", "type": "function", "func": f"msg.payload = {{apikey: '{KEY}'}}; return msg"}
         sent = {"id": "b", "type": "http request", "method": "POST", "url": f"{server.url}/echo"}
-        imported = read(json.dumps(after_inject(made, sent)).encode())
+        imported = import_source(json.dumps(after_inject(made, sent)).encode())
         secrets = {each.name: KEY for each in imported.to_make if each.kind == "secret"}
         assert (run(imported, secrets=secrets).status, server.asked) == ("failed", [])
 
@@ -435,7 +437,7 @@ def queries(name, login):
 def test_two_logins_are_two_connections_whatever_their_names(file):
     if isinstance(file, list):
         file[0]["wires"] = [["to 0", "to 1", "to 2"]]
-    imported = read(json.dumps(file).encode())
+    imported = import_source(json.dumps(file).encode())
     (tree,) = imported.workflows.values()
     used = [step["data"]["connection"] for step in tree["nodes"] if "connection" in step["data"]]
     made = [each.name for each in imported.to_make if each.kind == "connection"]
@@ -445,4 +447,4 @@ def test_two_logins_are_two_connections_whatever_their_names(file):
 @pytest.mark.timeout(20)
 def test_a_long_query_is_read_quickly():
     asked = of_n8n("A", "postgres", 2.5, operation="executeQuery", query=f"select 1{' ' * 200_000}; x")
-    assert read(json.dumps(after_start(asked)).encode()).is_whole
+    assert import_source(json.dumps(after_start(asked)).encode()).is_complete

@@ -9,11 +9,11 @@ from functools import reduce
 
 import pytest
 
+from node.features.importers.converters.pipeline import import_source
+from node.language.loading.source import read_source
 from tests.importing.running import run
 from tests.importing.serverless_files import FOLDER, examples, scenarios
 from tests.importing.serverless_server import serving
-from workflow.importing.reading import read
-from workflow.source import read_source
 
 pytestmark = pytest.mark.skipif(not FOLDER.is_dir(), reason="the specification's files are not there")
 
@@ -33,10 +33,10 @@ def test_no_scenario_is_passed_over():
 
 @pytest.mark.parametrize("scenario", scenarios(), ids=lambda each: each.name)
 def test_a_scenario_gives_what_it_states(scenario, server):
-    imported = read(
+    imported = import_source(
         re.sub(r"https://(petstore.swagger.io|httpbin.org)", server.url, scenario.workflow).encode()
     )
-    assert imported.is_whole
+    assert imported.is_complete
     ran = run(imported, scenario.input)
     steps = {each.name: set(each.steps) for each in imported.constructs}
     (tree,) = imported.workflows.values()
@@ -70,7 +70,7 @@ def test_a_scenario_gives_what_it_states(scenario, server):
 
 
 def test_an_expression_sees_the_document_of_its_workflow():
-    ran = run(read((FOLDER / "examples" / "raise-inline.yaml").read_bytes()))
+    ran = run(import_source((FOLDER / "examples" / "raise-inline.yaml").read_bytes()))
     assert (ran.error.code, ":0.1.0'" in json.loads(ran.error.message)["detail"]) == ("not_implemented", True)
 
 
@@ -101,12 +101,12 @@ def names_of_tasks(value, key=""):
 @pytest.mark.parametrize("path", examples(), ids=lambda path: path.stem)
 def test_the_report_of_an_example_has_each_of_its_constructs(path, monkeypatch):
     # Make the import fail on a step that does not load. Normally, such a step is replaced.
-    monkeypatch.setattr("workflow.importing.loading._ROUNDS_MAX", 0)
+    monkeypatch.setattr("node.features.importers.converters.validation._ROUNDS_MAX", 0)
     parsed = read_source(path.read_text(), "yaml").value
     expected = Counter([*names_of_tasks(parsed), *parsed.keys() - {"document", "do", "use"}])
     for section in parsed.get("use", {}).values():
         expected.update(next(iter(each)) if isinstance(each, dict) else each for each in section)
-    imported = read(path.read_bytes(), path.name)
+    imported = import_source(path.read_bytes(), path.name)
     assert Counter(each.name for each in imported.constructs) == expected
     (tree,) = imported.workflows.values()
     steps = {step["id"]: step for step in tree["nodes"]}

@@ -7,11 +7,11 @@ import textwrap
 
 import pytest
 
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import NotImportable
 from tests.importing.running import run
 from tests.importing.serverless_server import serving
 from tests.transcripts import transcribed
-from workflow.importing.reading import read
-from workflow.importing.report import NotImportable
 
 
 @pytest.fixture(scope="module")
@@ -22,12 +22,12 @@ def server():
 
 def imported(text, server=None):
     text = textwrap.dedent(text).replace("URL", server.url if server else "")
-    return read(f"document: {{dsl: 1.0.0, name: w}}\n{text}".encode())
+    return import_source(f"document: {{dsl: 1.0.0, name: w}}\n{text}".encode())
 
 
 def output(text, inputs=None, server=None, **options):
     found = imported(text, server)
-    assert found.is_whole, found.constructs
+    assert found.is_complete, found.constructs
     ran = run(found, inputs, **options)
     assert ran.status == "completed", ran.error
     return ran.output
@@ -287,4 +287,4 @@ def test_what_looks_like_a_template_stays_a_text():
 )
 def test_a_file_that_is_no_workflow_of_version_1_is_told_why(text, said):
     with pytest.raises(NotImportable, check=said):
-        read(text.encode(), "w.yaml")
+        import_source(text.encode(), "w.yaml")

@@ -17,25 +17,25 @@ from typing import Any
 
 import pytest
 
+from node.features.importers.converters import states
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import ImportResult, NotImportable, Tree
+from node.features.importers.converters.states.failures import ERROR_NAMES
+from node.language.definition import LoadError
+from node.language.steps.base import StepType
 from tests.importing import states_cases
 from tests.importing.running import Ran, run
 from tests.importing.states_cases import CANNOT_RUN, RIGHT, Case, cases, public, recorded, stand_in
 from tests.importing.states_own import LAMBDA, OWN, choice, computing, jsonata, machine
 from tests.transcripts import transcribed
-from workflow.definition import LoadError
-from workflow.importing import states
-from workflow.importing.reading import read
-from workflow.importing.report import Imported, NotImportable, Tree
-from workflow.importing.states.failures import NAMES
-from workflow.steps.base import StepType
 
 needs_files = pytest.mark.skipif(not public(), reason="the files of asl-validator are not there")
 STAND_IN = StepType("stand_in", (), "pure", lambda step, inputs, *_: stand_in(inputs[0]), needs_data=False)
 CATCH_ALL = {"Catch": [{"ErrorEquals": ["States.ALL"], "Next": "caught"}]}
 
 
-def imported(definition: Tree, name: str = "test") -> Imported:
-    return read(json.dumps(definition).encode(), f"{name}.asl.json")
+def imported(definition: Tree, name: str = "test") -> ImportResult:
+    return import_source(json.dumps(definition).encode(), f"{name}.asl.json")
 
 
 @functools.cache
@@ -55,7 +55,7 @@ def aws_call_reason() -> re.Pattern[str]:
     return re.compile("|".join(reasons))
 
 
-def started(made: Imported, given: Any) -> Ran:
+def started(made: ImportResult, given: Any) -> Ran:
     inputs = given if isinstance(given, dict) else {"$": given}
     return run(made, inputs, step_types={"stand_in": STAND_IN})
 
@@ -63,7 +63,7 @@ def started(made: Imported, given: Any) -> Ran:
 def answer_of(ran: Ran) -> Tree:
     if ran.error is None:
         return {"output": ran.output}
-    return {"error": None if ran.error.code == "failed" else NAMES.get(ran.error.code, ran.error.code)}
+    return {"error": None if ran.error.code == "failed" else ERROR_NAMES.get(ran.error.code, ran.error.code)}
 
 
 def comparable(answer: Tree) -> str:
@@ -132,7 +132,7 @@ def test_an_invalid_file_is_refused_with_a_reason_or_gives_a_workflow_that_loads
     refused = {}
     for path in sorted(states_cases.PUBLIC.glob("invalid-*.json")):
         try:
-            read(path.read_bytes(), path.name)
+            import_source(path.read_bytes(), path.name)
         except NotImportable as error:
             refused[path.stem] = error
     assert not [error for error in refused.values() if is_unforeseen(error)]
@@ -195,7 +195,7 @@ def test_any_value_in_any_field_is_imported_or_refused_with_a_reason() -> None:
 def test_nothing_retries_catches_or_tolerates_what_is_not_carried_over(state: Tree) -> None:
     made = imported(machine(state | CATCH_ALL, caught={}))
     ran = started(made, [1])
-    assert (made.is_whole, answer_of(ran), ran.waited_s) == (False, {"error": "not_carried_over"}, 0)
+    assert (made.is_complete, answer_of(ran), ran.waited_s) == (False, {"error": "not_carried_over"}, 0)
 
 
 @pytest.mark.parametrize(
@@ -332,7 +332,7 @@ def test_a_request_names_its_connection_and_its_secret() -> None:
     )
     assert [each.kind for each in made.to_make] == ["connection", "secret"]
     assert made.to_make[0].name == "shop"
-    assert made.is_whole
+    assert made.is_complete
     assert "k3y" not in json.dumps(made.workflows)
 
 
@@ -350,7 +350,9 @@ def test_what_is_too_big_is_refused_or_said() -> None:
 
 def test_formatting_numbers_logs_no_warning_about_numeric_strings(monkeypatch: pytest.MonkeyPatch) -> None:
     warnings: list[Any] = []
-    monkeypatch.setattr("workflow.level2.numeric_strings._log_once", lambda *logged: warnings.append(logged))
+    monkeypatch.setattr(
+        "node.language.v2.expressions.numeric_strings._log_once", lambda *logged: warnings.append(logged)
+    )
     definition, _ = computing("States.Format('{}{}', $.a, $.b)")
     ran = started(imported(definition), {"a": 1.5, "b": 2})
     assert (ran.output, warnings) == ({"it": "1.52"}, [])

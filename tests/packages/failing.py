@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.run.write_errors import may_have_taken_effect
+from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.language.messages import StepError
 from node.worker.hosts.package_errors import hides_possible_write
 from tests.transcripts import Transcribed
 from thaiyyal import Connection, ConnectionFailed, StepFailed
 from thaiyyal.testing import opened
-from workflow.messages import StepError
 
 
 @contextmanager

@@ -18,7 +18,7 @@ DESCRIBE = """
 import json, sys
 sys.path.append(sys.argv[1])
 from importlib.metadata import entry_points
-from thaiyyal.contract.describing import describe_all
+from thaiyyal.contract.introspection import describe_all
 (entry,) = entry_points(group="thaiyyal.steps")
 entry.load()
 print(json.dumps(describe_all()))

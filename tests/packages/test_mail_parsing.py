@@ -9,7 +9,7 @@ import pytest
 
 from tests.packages.servers.mail import CORPUS
 from tests.transcripts import transcribed
-from thaiyyal.contract.plain import pack, unpack
+from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal_mail.parsing import parse
 
 needs_corpus = pytest.mark.skipif(not CORPUS, reason="needs CPython's test suite")

@@ -12,13 +12,13 @@ from pathlib import Path
 import openpyxl
 
 import thaiyyal_tables as tables
+from node.language.v2.formats.excel import read_excel
+from node.language.v2.formats.tables import TableOptions
+from node.language.values import Bytes
 from tests.packages.sql_cases import failure
 from tests.transcripts import transcribed
 from thaiyyal import StepFailed
 from thaiyyal.testing import run_step
-from workflow.level2.formats.excel import read_excel
-from workflow.level2.formats.tables import TableOptions
-from workflow.values import Bytes
 
 TEXTS = ["=1+1", "{=A1}", "@SUM(A1)", "007", "https://example.com", "<r><t>a</t></r>", "#N/A", " தையல்\n🧵"]
 SALES = [["Sales of June"], [], ["name", "zip", "price", "day"], ["rice", "01067", 10.5, date(2026, 6, 1)]]

@@ -13,7 +13,7 @@ from typing import Any
 
 import uvloop
 
-from node.links import Calls, LinkClass, Mesh
+from node.peers import Mesh, PeerRpc, TrafficClass
 from tests.unit.links.rig import contexts_of, identity_from_json, quick
 
 
@@ -43,12 +43,12 @@ async def main() -> None:
             received[peer] = received.get(peer, 0) + 1
 
     mesh.handle(
-        LinkClass.TASK,
+        TrafficClass.TASK,
         on_frames=on_frames,
         on_up=lambda peer: say(up=peer),
         on_down=lambda peer, reason: say(down=peer, reason=reason),
     )
-    calls = Calls(mesh)
+    calls = PeerRpc(mesh)
 
     async def hang(caller: str, payload: bytes) -> bytes:
         say(serving=caller)
@@ -62,11 +62,11 @@ async def main() -> None:
         match command:
             case {"peer": peer, "address": address}:
                 mesh.set_address(peer, address)
-                mesh.want(peer, LinkClass.TASK)
+                mesh.want(peer, TrafficClass.TASK)
             case {"send": peer, "count": count, "size": size}:
                 sent = 0
                 while sent < count:
-                    taken = mesh.send(peer, LinkClass.TASK, sent.to_bytes(4, "big") + bytes(size))
+                    taken = mesh.send(peer, TrafficClass.TASK, sent.to_bytes(4, "big") + bytes(size))
                     sent += taken
                     if not taken or sent % 100 == 0:
                         await asyncio.sleep(0)
@@ -74,7 +74,7 @@ async def main() -> None:
             case {"flood": peer}:
                 taken = refused = 0
                 while refused < 1000:
-                    if mesh.send(peer, LinkClass.TASK, bytes(100_000)):
+                    if mesh.send(peer, TrafficClass.TASK, bytes(100_000)):
                         taken += 1
                     else:
                         refused += 1

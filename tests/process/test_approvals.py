@@ -17,7 +17,7 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, run_cli
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal.access import ApiToken
+from thaiyyal.api.access.control import ApiToken
 from thaiyyal.client import ApiError, SyncClient
 
 pytestmark = pytest.mark.timeout(300)

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cli.commands import restore as restoring
-from node.coordinator.state.key_rows import KeyRow, decode_row
+from cli.backup.commands import restore as restoring
+from node.coordinator.state.privacy.key_rows import KeyRow, decode_row
 from node.coordinator.state.store.sqlite import open_reader
-from node.features.backup.format import BACKUP, KEYS, Decoder
+from node.features.backup.format import BACKUP_MAGIC, KEY_FILE_MAGIC, BackupDecoder
 from raft.journal_format import end_of_content
 from tests.cluster_process import running_cluster
 from tests.features.backup.test_keys import unpacked
@@ -35,7 +35,7 @@ LATER = flow(step("wait", "wait_signal", name="go"), GREET, edges="wait>greet", 
 
 def secrets_of(key_file: Path, *executions: dict) -> list[bytes]:
     with key_file.open("rb") as source:
-        frames = Decoder(source, "", KEYS).frames()
+        frames = BackupDecoder(source, "", KEY_FILE_MAGIC).frames()
         rows: dict[str, KeyRow] = {id.hex(): decode_row(row) for _, _, found in frames for id, row in found}
     secrets = [secret for x in executions for secret in (rows[x["id"]].seed, rows[x["id"]].subjects)]
     assert all(secrets)
@@ -91,12 +91,12 @@ async def test_an_older_backup_with_the_newest_keys_opens_all_but_who_was_erased
         erase(admin, ANN)
         command("backup", second, node=running)
         async with Client([running.address]) as client:
-            assert b"".join([part async for part in client.cluster.backup()]).startswith(BACKUP)
+            assert b"".join([part async for part in client.cluster.backup()]).startswith(BACKUP_MAGIC)
         assert "backup(keys=" in caplog.text
     assert first_keys.stat().st_mode & 0o777 == 0o600
     for secret in [*of_ann, *of_bob, ANN.encode(), BOB.encode()]:
         assert secret not in unpacked(first) + unpacked(second)
-    assert not any(secret in unpacked(second_keys, KEYS) for secret in of_ann)
+    assert not any(secret in unpacked(second_keys, KEY_FILE_MAGIC) for secret in of_ann)
 
     assert f"--keys {second_keys}" in restore(first, "--check").stderr
     first_keys.unlink()

@@ -20,7 +20,7 @@ from tests.transcripts import transcribed
 from tests.waiting import eventually
 from tests.wheels import make_wheel
 from thaiyyal import SyncClient
-from thaiyyal.held import WaitsForAgreement
+from thaiyyal.api.approvals.change_requests import WaitsForAgreement
 
 pytestmark = pytest.mark.timeout(300)
 

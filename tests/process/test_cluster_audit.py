@@ -20,8 +20,8 @@ import boto3
 import pytest
 from botocore.exceptions import ClientError
 
-from node.coordinator.audit_log.packing import HERE_MAX
-from node.features.audit.shelves import shelf_at
+from node.coordinator.audit_log.segment_writer import IN_THREAD_RECORDS_MAX
+from node.features.audit.log.archive_stores import open_archive_store
 from tests import s3_store
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess, node, run_cli
@@ -155,7 +155,7 @@ def check_bucket(store: Any, address: str) -> None:
                 raise ConnectionAbortedError
             return super().read(size)
 
-    shelf = shelf_at(address)
+    shelf = open_archive_store(address)
     with pytest.raises(OSError, match=r"\bbucket audit\b"):
         shelf.put("a", Torn(b"torn"))
     assert shelf.read("a", 0, 9) is None
@@ -164,7 +164,7 @@ def check_bucket(store: Any, address: str) -> None:
     assert list(shelf.names()) == ["a"]
     assert not store.list_multipart_uploads(Bucket="audit").get("Uploads")
     with pytest.raises(OSError, match="NoSuchBucket"):
-        shelf_at(address.replace("audit", "nothing")).read("a", 0, 1)
+        open_archive_store(address.replace("audit", "nothing")).read("a", 0, 1)
 
 
 def kill_while_it_archives(cluster: Cluster, client: SyncClient, rng: random.Random) -> None:
@@ -206,7 +206,7 @@ def test_a_record_of_a_big_segment_is_proven_by_commands_and_checked_without_the
         ) as one,
         SyncClient(one.address) as client,
     ):
-        started = [id for _ in range(HERE_MAX // 500 + 1) for id in start_some(client, 500)]
+        started = [id for _ in range(IN_THREAD_RECORDS_MAX // 500 + 1) for id in start_some(client, 500)]
         assert "segment" in run_cli("audit", "seal", node=one).stdout
         settled(client)
         [record] = all_records(client, target=started[-1])

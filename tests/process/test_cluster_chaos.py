@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.chaos.faults import break_and_count
+from cli.server.chaos.faults import run_faults
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.timeout(240)
 async def test_a_cluster_that_is_broken_on_purpose_loses_nothing_and_says_so(tmp_path: Path) -> None:
     directory = tmp_path / "chaos"
     directory.mkdir()
-    report = await break_and_count(directory, ["a worker is killed", "the leader is cut off"])
+    report = await run_faults(directory, ["a worker is killed", "the leader is cut off"])
     assert report["well"], report
     assert [outage["fault"] for outage in report["outages"]] == [
         "a worker is killed",

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cli.on_nodes import with_node_labels
+from cli.common.node_labels import with_node_labels
 from tests.cluster_load import check_engines
 from tests.cluster_process import running_cluster
 from tests.transcripts import transcribed

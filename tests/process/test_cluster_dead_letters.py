@@ -17,8 +17,8 @@ from tests.cluster_process import Cluster, running_cluster
 from tests.ledger import Attempt, Behaviour, Ledger, ledger
 from tests.node_process import run_cli
 from tests.waiting import eventually
+from thaiyyal.api.dead_letters import DeadLetterBulkResult
 from thaiyyal.client import Start
-from thaiyyal.letters import LetterChanges
 
 COUNT = 150
 pytestmark = pytest.mark.timeout(240)
@@ -102,7 +102,7 @@ def test_letters_survive_the_leader_and_are_redriven_once_through_the_loss_of_th
 
     sink.behave = lambda attempt: Behaviour()
     asked = len(sink.of("shop"))
-    changes: list[LetterChanges] = []
+    changes: list[DeadLetterBulkResult] = []
 
     def redrive() -> None:
         with cluster.client(total_max_s=120.0) as client:

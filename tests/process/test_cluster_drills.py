@@ -18,8 +18,8 @@ from tests.ledger import Behaviour, Ledger, ledger
 from tests.regions_rig import Node, Rig, regions
 from tests.transcripts import transcribed
 from tests.waiting import eventually
+from thaiyyal.api.regions import Drill
 from thaiyyal.client import ClientError
-from thaiyyal.regions import Drill
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.xdist_group("drills")]
 soak = pytest.mark.skipif(

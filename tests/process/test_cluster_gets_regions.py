@@ -6,18 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.levels import REGIONS_LEVEL
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from tests.cluster_load import Load, check_logs
 from tests.cluster_process import Cluster
-from tests.process.test_upgrade import (
-    LONG_RUN,
-    OPTIONS,
-    RATE_PAUSE_S,
-    Release,
-    level,
-    order,
-    upgrade,
-)
+from tests.process.test_upgrade import LONG_RUN, OPTIONS, RATE_PAUSE_S, Release, level, order, upgrade
 from tests.process.test_upgrade import release as release
 from tests.waiting import eventually
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from node.features.analytics.goals.state import QUIET_S
-from node.features.analytics.goals.watching import LOOK_S
+from node.features.analytics.slos.monitor import EVALUATE_EVERY_S
+from node.features.analytics.slos.state import QUIET_S
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
 from tests.waiting import eventually
@@ -112,7 +112,7 @@ def test_killing_who_has_just_decided_and_then_all_loses_no_start_and_doubles_no
             for node in cluster.nodes.values():
                 node.launch()
         told[name] = [breach_with("execution_id", cluster.alive()[0], name)["execution_id"]]
-    time.sleep(3 * LOOK_S)  # nothing is to happen, at any look
+    time.sleep(3 * EVALUATE_EVERY_S)  # nothing is to happen, at any look
     assert {name: started(cluster, name) for name in told} == told
 
 

@@ -26,8 +26,8 @@ FOLLOW = """subscription($after: String) { changes(after: $after, workflow: "pic
 # No document within the limits is known to compute without end; here one field does, and another fills the memory.
 SITE = """
 import sys
-if "node.graphql.process" in sys.orig_argv:
-    import node.graphql.federation as federation
+if "node.features.graphql.resolver.process" in sys.orig_argv:
+    import node.features.graphql.resolver.federation as federation
 
     def for_ever(schema):
         while True:

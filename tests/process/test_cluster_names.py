@@ -13,11 +13,11 @@ import msgspec
 import pytest
 
 from node.errors import ThaiyyalError
-from node.features.step_names.questions import GIVE, SIGN, Wanted
-from node.identity.contexts import client_context, server_context
+from node.features.access.workload_identity.queries import FETCH_KEYS, SIGN, WorkloadCredentialRequest
 from node.identity.identity import load_identity
-from node.links.calls import Calls
-from node.links.mesh import Mesh
+from node.identity.tls_contexts import client_context, server_context
+from node.peers.mesh import Mesh
+from node.peers.rpc import PeerRpc
 from tests.cluster_process import Cluster, running_cluster
 from tests.door_rig import one_step, put_rules
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
@@ -61,7 +61,7 @@ async def refusals(cluster: Cluster, worker: NodeProcess, *questions: tuple[str,
         server_tls=server_context(identity),
         client_tls=client_context(identity),
     )
-    calls, found = Calls(mesh, link_wait_s=20), []
+    calls, found = PeerRpc(mesh, link_wait_s=20), []
     try:
         mesh.set_address(leader_id, cluster.cluster_address(leader))
         for method, payload in questions:
@@ -105,8 +105,10 @@ def test_names_go_on_under_another_leader_and_a_worker_gets_none_of_what_it_does
         id = begin(voter, tmp_path / "at voter", **{"is": "v1"})
         take_names(tmp_path / "at voter")
         worker.kill()
-        wanted = msgspec.msgpack.encode(Wanted((id, 0, (), 1), "pay_out", "bank"))
-        name, key = asyncio.run(refusals(cluster, worker, (SIGN, wanted), (GIVE, key_of(before).encode())))
+        wanted = msgspec.msgpack.encode(WorkloadCredentialRequest((id, 0, (), 1), "pay_out", "bank"))
+        name, key = asyncio.run(
+            refusals(cluster, worker, (SIGN, wanted), (FETCH_KEYS, key_of(before).encode()))
+        )
         assert name == transcribed(cluster.ids["w0"], id)
         assert key == transcribed("names.give")
         [record] = eventually(

@@ -18,7 +18,7 @@ from urllib.error import HTTPError
 import msgspec
 import pytest
 
-from cli.package_index import sha256_of
+from cli.integrations.package_index import sha256_of
 from node.identity.master_keys import VARIABLE, new_key_text
 from tests import forks
 from tests.cluster_process import Cluster, running_cluster

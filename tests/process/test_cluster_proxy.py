@@ -17,8 +17,8 @@ from tests.node_process import ROOT, NodeProcess, node, run_cli
 from tests.proxy_rig import NGINX, Nginx, running_behind_nginx, running_nginx
 from tests.transcripts import transcribed
 from tests.waiting import eventually
+from thaiyyal._transport.credentials import find_local_access
 from thaiyyal.client import Client
-from thaiyyal.credentials import local_access
 
 pytestmark = [
     pytest.mark.timeout(240),
@@ -141,7 +141,7 @@ def documented(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Nginx
 @pytest.fixture
 def through(documented: tuple[Nginx, NodeProcess]) -> Client:
     proxy, found = documented
-    access = local_access(found.address)
+    access = find_local_access(found.address)
     assert access is not None
     return Client(proxy.address, token=access.token, ca=found.data_dir / "security" / "ca.crt")
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from node.identity.contexts import client_context
-from node.identity.identity import Identity, load_identity
+from node.identity.identity import NodeIdentity, load_identity
+from node.identity.tls_contexts import client_context
+from node.process.bootstrap import node_name
 from node.process.failures import PeerFailed
-from node.process.founding import node_name
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from tests.cluster_load import Load, check_engines, check_logs
@@ -39,7 +39,7 @@ def links_up(node: NodeProcess) -> int:
     return sum(link["up"] for link in node.request("GET", "/v1/status")["links"])
 
 
-def is_answered(identity: Identity, node: NodeProcess) -> bool:
+def is_answered(identity: NodeIdentity, node: NodeProcess) -> bool:
     """Does a node's cluster port talk to who has this certificate and its key? We take any answer, of any CA."""
     host, _, port = node.wait_event("node.ready")["cluster"].rpartition(":")
     context = client_context(identity)
@@ -124,8 +124,8 @@ async def test_nodes_with_certificates_of_an_own_pki_find_each_other(tmp_path: P
     first, second = Peer(settings("a")), None
     await first.start()
     try:
-        assert first._up is not None
-        token = await first._up.node.control.create_token(role="any", ttl_s=600, uses=1, note="")
+        assert first._running is not None
+        token = await first._running.node.control.create_token(role="any", ttl_s=600, uses=1, note="")
         through: dict[str, Any] = {"join": (first.cluster_address,), "token": token.text}
         with pytest.raises(PeerFailed, match="thaiyyal-node cert request"):
             await Peer(settings("b", own=False, **through)).start()

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from node.identity.authority import Authority, make_key_and_csr
+from node.identity.authority import CertificateAuthority, make_key_and_csr
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.node_process import NodeProcess
 from tests.passage_rig import permit
@@ -56,7 +56,7 @@ class Place:
     """The node, the servers, and one text of rules for all tests: each change of it costs a runner's start."""
 
     def __init__(self, stack: ExitStack, directory: Any) -> None:
-        authority = Authority.found("c")
+        authority = CertificateAuthority.create("c")
         key, csr = make_key_and_csr("n1")
         (directory / "pem").write_bytes(
             key + authority.sign(csr, "n1", role="voter", hosts=["api.bank.localhost"])

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import pytest
 
-from cli.dap.arguments import Attach, Launch
+from cli.debugging.dap.arguments import AttachArguments, LaunchArguments
 from tests import forks
 from tests.cluster_process import running_cluster
 from tests.dap_rig import (
@@ -85,8 +85,10 @@ def test_the_test_client_of_vs_code_stops_steps_goes_back_enters_python_and_chan
 
 def test_the_extension_describes_what_the_adapter_takes() -> None:
     attributes = DEBUGGER["configurationAttributes"]
-    assert set(attributes["launch"]["properties"]) == set(Launch.__struct_encode_fields__) - {"noDebug"}
-    assert set(attributes["attach"]["properties"]) == set(Attach.__struct_encode_fields__)
+    assert set(attributes["launch"]["properties"]) == set(LaunchArguments.__struct_encode_fields__) - {
+        "noDebug"
+    }
+    assert set(attributes["attach"]["properties"]) == set(AttachArguments.__struct_encode_fields__)
     for config in [
         *DEBUGGER["initialConfigurations"],
         *(each["body"] for each in DEBUGGER["configurationSnippets"]),

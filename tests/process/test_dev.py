@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.members import survival_line
+from cli.cluster.member_output import fault_tolerance_line
 from tests.node_process import ROOT, run_cli
 from tests.transcripts import transcribed
 from tests.waiting import eventually, wait_for_process
@@ -103,7 +103,7 @@ def test_a_cluster_in_one_command_survives_a_kill_ends_by_ctrl_c_and_goes_on_nex
         with SyncClient(addresses) as client:
             fragile = replace(client.cluster.view(), losses_survived=0, next="")
         for live, voters in product((1, 2, 3), repeat=2):
-            warning = survival_line(replace(fragile, voters_live=live, voters=voters))
+            warning = fault_tolerance_line(replace(fragile, voters_live=live, voters=voters))
             assert warning not in cluster.text(), "nothing is wrong while the nodes come"
         os.kill(pids[2], signal.SIGKILL)
         assert cluster.wait_for("SIGKILL") == transcribed("n3", 2, 3)

@@ -8,7 +8,7 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.coordinator.state.levels import (
+from node.coordinator.state.feature_levels import (
     COST_LEVEL,
     GRAPHQL_LEVEL,
     RECORDING_LEVEL,

@@ -18,15 +18,15 @@ import uvloop
 
 from gossip import (
     Address,
-    Change,
     Gossip,
+    GossipSettings,
     IdConflict,
     Keyring,
     Member,
+    MemberChange,
     MemberEvent,
     MetaTooLarge,
     NodeMeta,
-    Settings,
     SettingsInvalid,
     State,
     StreamFailed,
@@ -77,7 +77,7 @@ class Members:
         names = set(self.running)
         return all({m.node_id for m in g.live_members()} == names for g in self.running.values())
 
-    def told(self, change: Change) -> list[str]:
+    def told(self, change: MemberChange) -> list[str]:
         return [event.member.node_id for _, event in self.events if event.change is change]
 
 
@@ -116,7 +116,7 @@ async def test_members_converge_stay_and_see_the_killed(count: int, idle_s: floa
         await asyncio.sleep(idle_s)
         used = os.times()
         share = (used.user + used.system - busy.user - busy.system) / idle_s / count
-        assert all_of_them.told(Change.FAILED) == []
+        assert all_of_them.told(MemberChange.FAILED) == []
         assert all_of_them.agree()
         victims = [f"n{i}" for i in range(5, 5 + killed)]
         for victim in victims:
@@ -124,7 +124,7 @@ async def test_members_converge_stay_and_see_the_killed(count: int, idle_s: floa
         since = time.monotonic()
         await until(all_of_them.agree, timeout_s=10.0)
         seen_s = time.monotonic() - since
-        assert set(all_of_them.told(Change.FAILED)) == set(victims)
+        assert set(all_of_them.told(MemberChange.FAILED)) == set(victims)
         print(
             f"{count} members: {share:.2%} of a core each while idle; {killed} killed seen in {seen_s:.1f} s"
         )
@@ -151,7 +151,7 @@ async def test_a_killed_member_of_five_is_dead_for_all_within_3_to_5_seconds() -
         since = time.monotonic()
         await until(five.agree)
         assert 2.9 <= time.monotonic() - since <= 5.2
-        assert five.told(Change.FAILED) == ["n4"] * 4
+        assert five.told(MemberChange.FAILED) == ["n4"] * 4
         orders = [event.order for name, event in five.events if name == "n0"]
         assert orders == sorted(set(orders))
 
@@ -163,8 +163,8 @@ async def test_leaving_is_told_before_the_sockets_close() -> None:
         assert five.running["n4"].status().phase == "leaving"
         await five.kill("n4")
         await until(five.agree, timeout_s=1.0)
-        assert five.told(Change.LEFT).count("n4") == 5, "itself included"
-        assert five.told(Change.SUSPECTED) == []
+        assert five.told(MemberChange.LEFT).count("n4") == 5, "itself included"
+        assert five.told(MemberChange.SUSPECTED) == []
 
 
 async def test_leaving_a_cluster_of_one_takes_no_time() -> None:
@@ -307,7 +307,7 @@ async def test_a_member_that_moved_keeps_its_id() -> None:
         assert moved.address != old
         await until(lambda: three.running["n1"].get("n2").address == moved.address, timeout_s=3.0)  # type: ignore[union-attr]
         await until(three.agree, timeout_s=2.0)
-        assert three.told(Change.FAILED) == []
+        assert three.told(MemberChange.FAILED) == []
 
 
 async def test_a_newcomer_with_a_taken_id_refuses_and_both_log_both_addresses(
@@ -363,7 +363,7 @@ async def test_keys_rotate_without_losing_a_member() -> None:
                 await asyncio.sleep(0.3)
         await asyncio.sleep(1.0)
         assert three.agree()
-        assert three.told(Change.SUSPECTED) == []
+        assert three.told(MemberChange.SUSPECTED) == []
         assert all(not g.stats().dropped.get("key") for g in three.running.values())
 
 
@@ -397,7 +397,7 @@ async def test_a_member_whose_udp_is_blocked_lives_by_stream_and_is_warned_of(
             await until(lambda: all(stats().core.totals.stream_only > 1 for stats in found), timeout_s=20.0)
             rows: list[Member | None] = [g.get("deaf") for g in three.running.values()]
             assert all(row is not None and row.state is State.ALIVE for row in rows)
-            assert three.told(Change.FAILED) == []
+            assert three.told(MemberChange.FAILED) == []
             await deaf.leave()
     warned = [record for record in caplog.records if getattr(record, "event", "") == "gossip.stream_only"]
     assert len([record for record in warned if vars(record)["member"] == "deaf"]) == 3, "each says it once"
@@ -492,4 +492,4 @@ def test_members_live_on_uvloop_too() -> None:
 
 
 def test_settings_reach_the_core() -> None:
-    assert make("n1", settings=Settings(probe_period_s=1.0))._settings.probe_period_s == 1.0
+    assert make("n1", settings=GossipSettings(probe_period_s=1.0))._settings.probe_period_s == 1.0

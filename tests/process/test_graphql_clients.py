@@ -65,7 +65,10 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shutil.copytree(SOURCES, made, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules"))
     shutil.copy(ROOT / "examples/graphql/follow.mjs", made)
     (made / "node_modules").symlink_to(MODULES)
-    for command in (["codegen.mjs", ROOT / "node/graphql/schema.graphql"], [MODULES / ".bin/tsc"]):
+    for command in (
+        ["codegen.mjs", ROOT / "node/features/graphql/resolver/schema.graphql"],
+        [MODULES / ".bin/tsc"],
+    ):
         done = subprocess.run([NODE_JS, *command], cwd=made, capture_output=True, text=True, timeout=100)
         assert done.returncode == 0, done.stdout + done.stderr
     return made

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from graphql import get_named_type, get_nullable_type, is_enum_type, is_list_type, is_non_null_type
 
-from node.rights.permissions import ROLES
+from node.authorization.permissions import ROLES
 from tests.process.furnished import (
     BY_FIELDS,
     BY_ROUTES,

@@ -12,16 +12,16 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.worker.held.holding import Holding
+from node.language import codec
+from node.language.messages import ResourceSize
 from node.worker.messages import TaskKey
+from node.worker.resource_limits.limiter import ResourceLimiter
 from node.worker.settings import WorkerSettings
 from tests.held import below_a_keeper
 from tests.process.worker_pool import PoolUnderTest, is_alive, key_of, running_pool, usage_of
 from tests.transcripts import transcribed
 from tests.waiting import DEADLINE_S, until
 from tests.walls import needs_walls, walled_pool
-from workflow import codec
-from workflow.messages import Size
 
 MIB = 1024 * 1024
 OFFERING: dict[str, Any] = {
@@ -33,7 +33,7 @@ OFFERING: dict[str, Any] = {
 def submit(
     rig: PoolUnderTest, step_type: str, mib: int = 128, gpu: int = 0, millicpu: int = 1000, **options: Any
 ) -> TaskKey:
-    size = Size(millicpu, mib * MIB, (("gpu", gpu),) if gpu else ())
+    size = ResourceSize(millicpu, mib * MIB, (("gpu", gpu),) if gpu else ())
     frame = msgspec.structs.replace(rig.frame(step_type, **options), size=size)
     rig.pool.submit([frame])
     return key_of(frame)
@@ -53,7 +53,7 @@ async def error_of(rig: PoolUnderTest, key: TaskKey) -> str:
 
 @pytest.mark.parametrize("scene", below_a_keeper.ANYWHERE, ids=lambda scene: scene.__name__)
 def test_below_a_keeper(scene):
-    scene(Holding(WorkerSettings(), 1))
+    scene(ResourceLimiter(WorkerSettings(), 1))
 
 
 def test_a_node_that_is_killed_takes_the_detached_children_of_its_steps_along():
@@ -79,7 +79,7 @@ async def test_its_runner_has_its_processors_and_all_address_space_and_the_node_
         )
         seen = await value_of(rig, looks)
         assert seen["address_space"] == resource.getrlimit(resource.RLIMIT_AS)[1]
-        is_watched = bool(Holding(WorkerSettings(), 1).offer.why_watched)
+        is_watched = bool(ResourceLimiter(WorkerSettings(), 1).offer.why_watched)
         assert seen["processors"] == (1 if is_watched else len(os.sched_getaffinity(0)))
         assert "out_of_memory: " in await error_of(rig, greedy)
         used = usage_of(await rig.outcome(greedy))
@@ -112,14 +112,14 @@ async def test_what_is_sent_beyond_the_offer_waits_and_what_can_never_fit_goes_b
 async def test_however_it_ends_its_outcome_comes_when_its_detached_children_are_gone(tmp_path):
     async with running_pool(**OFFERING) as rig:
         alive_then = {}
-        deliver = rig.pool._deliveries._on_results
+        deliver = rig.pool._output._on_results
 
         def on_results(outcomes):
             for each in outcomes:
                 alive_then[each.execution_id] = is_alive(int(says[each.execution_id].read_text()))
             deliver(outcomes)
 
-        rig.pool._deliveries._on_results = on_results
+        rig.pool._output._on_results = on_results
         ways = {
             "return": {},
             "crash": {},

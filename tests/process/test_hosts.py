@@ -12,13 +12,15 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.worker.deliveries import WITHHELD
-from node.worker.door import Door, StepRefused
-from node.worker.hosts.hosts import Hosts
-from node.worker.hosts.places import Place, leaving
-from node.worker.hosts.terms import HostFailed, Opened, Source, Wanted
-from node.worker.running_as import find_runner_user
+from node.language import codec
+from node.language.packages.pins import with_pins
+from node.worker.broker.access_broker import AccessBroker, StepRefused
+from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed, PackageTrigger, TriggerReadOptions
+from node.worker.hosts.manager import HostManager
+from node.worker.scheduling.output_buffer import WITHHELD
 from node.worker.settings import WorkerSettings
+from node.worker.supervision.runner_user import find_runner_user
 from tests.process.worker_pool import PoolUnderTest, definition_of, is_alive
 from tests.transcripts import transcribed
 from tests.waiting import until
@@ -26,8 +28,6 @@ from tests.walls import needs_walls
 from tests.wheels import make_wheel
 from thaiyyal import TriggerContext
 from thaiyyal.host.steps import plain_steps_max
-from workflow import codec
-from workflow.packages.pins import with_pins
 
 PIN = "t==1.0.0"
 PASSWORD = "sesame-4711"
@@ -49,8 +49,8 @@ class Rig(PoolUnderTest):
         self.source = source or Path(__file__).with_name("host_package.py").read_text()
         self.unpacked = unpacked(folder, self.source)
         self.rules, self.told, self.heard, self.accepted, self.closed = "", [], [], 0, 0
-        door = Door(self)
-        self.hosts = Hosts(WorkerSettings(**settings), door, self)
+        door = AccessBroker(self)
+        self.hosts = HostManager(WorkerSettings(**settings), door, self)
         self.hosts.use_packages(self)
         self.hosts.use_connections(self)
         super().__init__(door=door, hosts=self.hosts, load=(), **settings)
@@ -114,7 +114,7 @@ async def running(folder, **settings):
     rig = Rig(folder, **settings)
     async with await asyncio.start_server(rig.serve, "127.0.0.1", 0) as server:
         rig.port = server.sockets[0].getsockname()[1]
-        rig.echo = Opened(
+        rig.echo = DecryptedConnection(
             "shop",
             "echo",
             "echo",
@@ -168,7 +168,7 @@ async def test_a_host_gets_only_a_connection_that_is_permitted_and_of_its_type(r
     rig.rules = 'permit (principal in Workflow::"other", action == Action::"use", resource);'
     assert (await rig.run("t.say", data={"text": "a", **ECHO})).error.code == "step_refused"
     with pytest.raises(StepRefused):
-        await rig.hosts.partitions(Source(PIN, "t.numbers", "shop", "refund", ECHO))
+        await rig.hosts.partitions(PackageTrigger(PIN, "t.numbers", "shop", "refund", ECHO))
 
 
 async def test_the_password_is_taken_out_of_all_that_a_host_says(rig, caplog):
@@ -266,16 +266,24 @@ async def test_steps_wait_for_a_place_and_an_idle_host_ends(tmp_path):
 @pytest.mark.parametrize(("waiting", "expected"), [(0, [2]), (2, [2]), (3, [2, 1]), (9, [2, 1, 0])])
 def test_idle_hosts_make_room_first_and_busy_ones_after_their_turn(waiting, expected):
     places = [("busy", 0), ("idle", 99), ("idle", 1), ("busy", 99), ("stays", 0), ("leaving", 0)]
-    assert leaving([Place(*each) for each in places], waiting=waiting, idle_s=60, now=100) == expected
+    assert (
+        choose_hosts_to_evict([HostSlot(*each) for each in places], waiting=waiting, idle_s=60, now=100)
+        == expected
+    )
 
 
 @pytest.mark.parametrize(("since", "expected"), [(99, []), (90, [1])])
 def test_the_next_busy_host_makes_room_when_the_first_takes_long(since, expected):
-    assert leaving([Place("finishing", since), Place("busy", 0)], waiting=1, idle_s=60, now=100) == expected
+    assert (
+        choose_hosts_to_evict(
+            [HostSlot("finishing", since), HostSlot("busy", 0)], waiting=1, idle_s=60, now=100
+        )
+        == expected
+    )
 
 
 async def test_no_step_waits_for_a_long_one_while_another_host_is_idle(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.worker.hosts.places.TURN_S", 0.0)
+    monkeypatch.setattr("node.worker.hosts.eviction.TIME_SLICE_S", 0.0)
     async with running(tmp_path, hosts_max=2) as rig:
         long, short = [await rig.waiting("sleeps", tenant=each) for each in "ab"]
         waiting = rig.submit("t.about", tenant="c")
@@ -287,11 +295,14 @@ async def test_no_step_waits_for_a_long_one_while_another_host_is_idle(tmp_path,
 
 
 async def test_triggers_fill_the_hosts_that_they_have_and_leave_one_for_steps(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.worker.hosts.hosts.readings_max", 2)
+    monkeypatch.setattr("node.worker.hosts.manager.readings_max", 2)
     async with running(tmp_path, hosts_max=3) as rig, AsyncExitStack() as staying, AsyncExitStack() as going:
 
         async def read(stack, tenant):
-            source, wanted = Source(PIN, "t.numbers", tenant, "w", ECHO), Wanted("", None, TriggerContext())
+            source, wanted = (
+                PackageTrigger(PIN, "t.numbers", tenant, "w", ECHO),
+                TriggerReadOptions("", None, TriggerContext()),
+            )
             await (await stack.enter_async_context(rig.hosts.read(source, wanted))).take()
 
         for stack in (going, going, staying):
@@ -316,15 +327,15 @@ async def test_a_package_that_does_not_load_says_where(rig, tmp_path):
 
 async def test_a_password_with_a_quote_is_taken_out_of_a_message_that_is_json_text(rig):
     rig.change(password='an"other-one')
-    source = Source(PIN, "t.quoting", "shop", "refund", ECHO)
-    async with rig.hosts.read(source, Wanted("", None, TriggerContext())) as reading:
+    source = PackageTrigger(PIN, "t.quoting", "shop", "refund", ECHO)
+    async with rig.hosts.read(source, TriggerReadOptions("", None, TriggerContext())) as reading:
         assert (await reading.take())[0].value == f'["{HIDDEN}"]'
 
 
 async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_node(rig):
-    source = Source(PIN, "t.numbers", "shop", "refund", ECHO)
+    source = PackageTrigger(PIN, "t.numbers", "shop", "refund", ECHO)
     assert await rig.hosts.partitions(source) == ["5a", "5b"]
-    async with rig.hosts.read(source, Wanted("5a", "1", TriggerContext(prefetch=2))) as reading:
+    async with rig.hosts.read(source, TriggerReadOptions("5a", "1", TriggerContext(prefetch=2))) as reading:
         assert [each.position for each in await reading.take()] == ["2", "3"]
         assert rig.heard == []
         await reading.acknowledge(2)
@@ -334,7 +345,7 @@ async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_n
         await reading.acknowledge(1)
         assert await reading.take() == []
         await reading.acknowledge(1)
-    async with rig.hosts.read(source, Wanted("5a", None, TriggerContext(prefetch=1))) as reading:
+    async with rig.hosts.read(source, TriggerReadOptions("5a", None, TriggerContext(prefetch=1))) as reading:
         await reading.take()
         rig.change(password="another-one")
         with pytest.raises(HostFailed, check=transcribed()):
@@ -343,19 +354,19 @@ async def test_a_trigger_runs_ahead_by_its_prefetch_and_is_acknowledged_by_the_n
 
 async def test_a_trigger_that_blocks_its_host_fails(rig, monkeypatch):
     for name in ("silent_s_max", "LOOK_S"):
-        monkeypatch.setattr(f"node.worker.hosts.hosts.{name}", 0.05)
+        monkeypatch.setattr(f"node.worker.hosts.manager.{name}", 0.05)
     async with rig.hosts.read(
-        Source(PIN, "t.stuck", "shop", "w", {}), Wanted("", None, TriggerContext())
+        PackageTrigger(PIN, "t.stuck", "shop", "w", {}), TriggerReadOptions("", None, TriggerContext())
     ) as reading:
         with pytest.raises(HostFailed, check=transcribed()):
             await reading.take()
 
 
 async def test_a_trigger_gets_no_secret_stored_as_a_position_a_partition_or_an_id(rig):
-    source = Source(PIN, "t.pages", "shop", "refund", ECHO)
+    source = PackageTrigger(PIN, "t.pages", "shop", "refund", ECHO)
     with pytest.raises(HostFailed, check=transcribed()):
         await rig.hosts.partitions(source)
-    async with rig.hosts.read(source, Wanted("", None, TriggerContext())) as reading:
+    async with rig.hosts.read(source, TriggerReadOptions("", None, TriggerContext())) as reading:
         assert PASSWORD not in repr(await reading.take())
         with pytest.raises(HostFailed, check=transcribed()):
             await reading.take()
@@ -364,7 +375,7 @@ async def test_a_trigger_gets_no_secret_stored_as_a_position_a_partition_or_an_i
 @needs_walls
 @pytest.mark.parametrize("host", ["127.0.0.1", "echo.test"])
 async def test_behind_a_wall_a_host_keeps_what_the_rules_permit_and_reaches_nothing_else(rig, host):
-    await rig.pool.walls.measure()
+    await rig.pool.sandboxes.probe()
     rig.change(host=host)
     place = f'Host::"{host}:{rig.port}"'
     rig.rules = f'permit (principal in Workflow::"refund", action == Action::"connect", resource == {place});'
@@ -389,8 +400,8 @@ async def test_a_host_is_the_runners_user_and_finds_its_package_in_a_closed_dire
     tmp_path.chmod(0o700)
     async with running(tmp_path, user=nobody) as rig:
         assert (await rig.value("t.about"))["uid"] == nobody.uid
-        await rig.pool.walls.measure()
-        if rig.pool.walls.why_not:
-            pytest.skip(f"no walls for another user: {rig.pool.walls.why_not}")
+        await rig.pool.sandboxes.probe()
+        if rig.pool.sandboxes.unavailable_reason:
+            pytest.skip(f"no walls for another user: {rig.pool.sandboxes.unavailable_reason}")
         rig.rules = 'permit (principal, action == Action::"connect", resource == Host::"echo.test:7");'
         assert (await rig.value("t.about"))["uid"] == nobody.uid

@@ -19,15 +19,19 @@ import pytest
 import uvloop
 from aiohttp import web
 
-from node.api.local_access import LocalCredential
-from node.coordinator.state.members import Member, Membership, MembersLimits, Token
+from node.api.auth.local_access import LocalCredential
+from node.coordinator.state.cluster.members import (
+    ClusterMember,
+    MembershipTables,
+    MembersLimits,
+    StoredJoinToken,
+)
 from node.coordinator.state.refusal import Refusal
 from node.errors import NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
 from node.identity import join_client as joining_module
 from node.identity.authority import fingerprint, make_key_and_csr
-from node.identity.contexts import client_context, joining_context, peer_node_id, server_context
-from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity
-from node.identity.join_client import CLUSTER_PORT, Joined, JoinRefused, JoinRequest, join_cluster
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity
+from node.identity.join_client import CLUSTER_PORT, JoinRefused, JoinRequest, JoinResult, join_cluster
 from node.identity.join_messages import (
     CA_PATH,
     CALL_BYTES_MAX,
@@ -35,14 +39,15 @@ from node.identity.join_messages import (
     MEMBERS_MAX,
     WITNESS_PROTOCOL,
     JoinAdmission,
-    JoinAnswer,
     JoinCall,
     JoinProblem,
+    JoinResponse,
 )
-from node.identity.join_server import AttemptLimit, JoinServer
+from node.identity.join_server import JoinRateLimiter, JoinServer
 from node.identity.join_tokens import JoinToken, parse, secret_hash
-from node.links.mesh import Mesh
-from node.links.settings import LinkClass
+from node.identity.tls_contexts import client_context, joining_context, peer_node_id, server_context
+from node.peers.mesh import Mesh
+from node.peers.settings import TrafficClass
 from tests.transcripts import transcribed
 from tests.unit.identity.certificates import authority_of, member
 from tests.waiting import until
@@ -56,8 +61,8 @@ class Founder:
     """The first node's end: its identity, the table that the log would replicate, and the join handlers."""
 
     directory: Path
-    identity: Identity
-    state: Membership = field(default_factory=Membership)
+    identity: NodeIdentity
+    state: MembershipTables = field(default_factory=MembershipTables)
     now: float = 1000.0
     trouble: list[ThaiyyalError] = field(default_factory=list)  # what the next admissions end with instead
     sign_trouble: list[ThaiyyalError] = field(default_factory=list)
@@ -70,7 +75,7 @@ class Founder:
 
     def make_token(self, *, role: str = "any", uses: int = 1, ttl_s: float = 600.0) -> JoinToken:
         self.state.create_token(
-            Token(secret_hash(SECRET), role, self.now, self.now + ttl_s, uses),  # type: ignore[arg-type]
+            StoredJoinToken(secret_hash(SECRET), role, self.now, self.now + ttl_s, uses),  # type: ignore[arg-type]
             MembersLimits(),
         )
         return parse(self.token.text)
@@ -80,7 +85,7 @@ class Founder:
         if self.trouble:
             raise self.trouble.pop(0)
         asked = admission.request
-        wanted = Member(
+        wanted = ClusterMember(
             asked.node_id, asked.address, asked.api_address, asked.role, asked.version, asked.slots, asked.queues,
             asked.labels, key=admission.key_hash,
         )  # fmt: skip
@@ -144,13 +149,13 @@ async def listening(founder: Founder, *, tls: bool = True, **settings: object) -
 
 
 @pytest.fixture(scope="session")
-def founded(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Identity]:
+def founded(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, NodeIdentity]:
     directory = tmp_path_factory.mktemp("founder")
-    return directory, found_cluster(directory, node_id="n1")
+    return directory, bootstrap_cluster(directory, node_id="n1")
 
 
 @pytest.fixture
-async def founder(founded: tuple[Path, Identity]) -> AsyncIterator[Founder]:
+async def founder(founded: tuple[Path, NodeIdentity]) -> AsyncIterator[Founder]:
     async with listening(Founder(*founded)) as running:
         yield running
 
@@ -168,7 +173,7 @@ async def join(
     node_id: str = "n2",
     token: JoinToken | None = None,
     **options: object,
-) -> Joined:
+) -> JoinResult:
     described = {
         "address": "127.0.0.1:9",
         "version": "0.1.0",
@@ -262,7 +267,7 @@ async def test_an_answer_that_was_lost_is_given_again(founder: Founder, tmp_path
     """The token is used up, the node was killed before it stored anything: it starts again, same directory."""
     founder.make_token(uses=1)
 
-    def killed(data_dir: Path, identity: Identity) -> None:
+    def killed(data_dir: Path, identity: NodeIdentity) -> None:
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
@@ -296,7 +301,7 @@ async def test_a_used_token_does_not_let_another_key_in_under_the_same_id(founde
 
 async def test_the_secret_is_not_sent_to_another_cluster(founder: Founder, tmp_path: Path):
     heard: list[bytes] = []
-    other = found_cluster(tmp_path / "other", node_id="n1")
+    other = bootstrap_cluster(tmp_path / "other", node_id="n1")
     impostor = JoinServer(lambda: other, founder.admit, founder.sign, list)
 
     async def listen_in(request: web.Request) -> web.Response:
@@ -313,7 +318,7 @@ async def test_the_secret_is_not_sent_to_another_cluster(founder: Founder, tmp_p
 async def test_the_secret_is_not_sent_to_who_only_repeats_the_right_ca(founder: Founder, tmp_path: Path):
     """The CA certificate is public: an impostor shows it, and then cannot prove to be of it."""
     heard: list[bytes] = []
-    other = found_cluster(tmp_path / "other", node_id="n1")
+    other = bootstrap_cluster(tmp_path / "other", node_id="n1")
 
     async def listen_in(request: web.Request) -> web.Response:
         heard.append(await request.read())
@@ -328,7 +333,7 @@ async def test_the_secret_is_not_sent_to_who_only_repeats_the_right_ca(founder: 
 
 async def test_one_wrong_address_does_not_hinder(founder: Founder, tmp_path: Path):
     founder.make_token()
-    other = found_cluster(tmp_path / "other", node_id="n1")
+    other = bootstrap_cluster(tmp_path / "other", node_id="n1")
     wrong = JoinServer(lambda: other, founder.admit, founder.sign, list)
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
@@ -379,7 +384,7 @@ async def test_a_cluster_that_never_has_a_leader_is_given_up(founder: Founder, t
 
 @pytest.mark.parametrize("speaks", [(1, 1), (5, 9)], ids=["too old", "too new"])
 async def test_a_version_that_is_too_old_or_too_new_is_told_which_side_to_upgrade(
-    founded: tuple[Path, Identity], tmp_path: Path, speaks: tuple[int, int]
+    founded: tuple[Path, NodeIdentity], tmp_path: Path, speaks: tuple[int, int]
 ):
     async with listening(Founder(*founded), protocol=(2, 4)) as founder:
         founder.make_token()
@@ -390,7 +395,7 @@ async def test_a_version_that_is_too_old_or_too_new_is_told_which_side_to_upgrad
         await join(tmp_path, founder, protocol_min=1, protocol=2)
 
 
-async def test_a_node_that_knows_no_witnesses_admits_none(founded: tuple[Path, Identity], tmp_path: Path):
+async def test_a_node_that_knows_no_witnesses_admits_none(founded: tuple[Path, NodeIdentity], tmp_path: Path):
     async with listening(Founder(*founded), protocol=(1, 1)) as founder:
         founder.make_token()
         with pytest.raises(JoinRefused, check=transcribed("0.21")) as refused:
@@ -451,7 +456,7 @@ async def test_the_cluster_port_speaks_no_tls_1_2(founder: Founder):
 
 
 def test_a_node_joins_through_the_port_of_the_mesh_on_the_loop_that_nodes_use(
-    founded: tuple[Path, Identity], tmp_path: Path
+    founded: tuple[Path, NodeIdentity], tmp_path: Path
 ):
     """uvloop has a TLS layer of its own; the mesh has its own web application. Then a link comes up, both ways."""
 
@@ -466,10 +471,10 @@ def test_a_node_joins_through_the_port_of_the_mesh_on_the_loop_that_nodes_use(
         joined = await join(tmp_path, founder)
         second = mesh_of(joined.identity)
         up: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        first.handle(LinkClass.API, on_frames=lambda peer, frames: None, on_up=up.set_result)
-        second.handle(LinkClass.API, on_frames=lambda peer, frames: None)
+        first.handle(TrafficClass.API, on_frames=lambda peer, frames: None, on_up=up.set_result)
+        second.handle(TrafficClass.API, on_frames=lambda peer, frames: None)
         second.set_address(*joined.members[0])
-        second.want("n1", LinkClass.API)
+        second.want("n1", TrafficClass.API)
         try:
             async with asyncio.timeout(10):
                 assert await up == "n2"
@@ -480,7 +485,7 @@ def test_a_node_joins_through_the_port_of_the_mesh_on_the_loop_that_nodes_use(
     uvloop.run(run())
 
 
-def mesh_of(identity: Identity) -> Mesh:
+def mesh_of(identity: NodeIdentity) -> Mesh:
     return Mesh(
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
@@ -493,14 +498,18 @@ def mesh_of(identity: Identity) -> Mesh:
 # ---- without TLS, on loopback -----------------------------------------------------------------------------------
 
 
-async def test_an_insecure_cluster_is_joined_over_plain_http(founded: tuple[Path, Identity], tmp_path: Path):
+async def test_an_insecure_cluster_is_joined_over_plain_http(
+    founded: tuple[Path, NodeIdentity], tmp_path: Path
+):
     async with listening(Founder(*founded), tls=False) as founder:
         founder.make_token()
         joined = await join(tmp_path, founder, insecure=True)
         assert joined.identity == load_identity(tmp_path)
 
 
-async def test_a_secure_join_never_falls_back_to_plain_http(founded: tuple[Path, Identity], tmp_path: Path):
+async def test_a_secure_join_never_falls_back_to_plain_http(
+    founded: tuple[Path, NodeIdentity], tmp_path: Path
+):
     async with listening(Founder(*founded), tls=False) as founder:
         founder.make_token()
         with pytest.raises(JoinRefused, match="--insecure"):
@@ -583,7 +592,7 @@ async def test_without_tls_nothing_is_sent_beyond_this_machine(founder: Founder,
     assert refused.value.reason == "tls_required"
 
 
-async def test_a_plain_call_from_elsewhere_is_refused(founded: tuple[Path, Identity], monkeypatch):
+async def test_a_plain_call_from_elsewhere_is_refused(founded: tuple[Path, NodeIdentity], monkeypatch):
     monkeypatch.setattr("node.identity.join_server.is_loopback", lambda host: False)
     async with listening(Founder(*founded), tls=False) as founder:
         status, problem = await post(founder, b"", scheme="http")
@@ -612,7 +621,7 @@ def call(**changes: object) -> bytes:
 
 
 async def test_calls_that_cannot_be_meant_are_refused_before_the_leader_is_asked(
-    founded: tuple[Path, Identity],
+    founded: tuple[Path, NodeIdentity],
 ):
     wrong = {
         b"": "join_unreadable",
@@ -640,7 +649,7 @@ async def test_calls_that_cannot_be_meant_are_refused_before_the_leader_is_asked
         assert founder.admissions == []
 
 
-async def test_refusals_that_are_for_good_are_told(founded: tuple[Path, Identity]):
+async def test_refusals_that_are_for_good_are_told(founded: tuple[Path, NodeIdentity]):
     """So that the audit log has who tried; a leader who is away is nobody's attempt."""
     told: list[tuple[str, str]] = []
     async with listening(Founder(*founded), on_refused=lambda *refusal: told.append(refusal)) as founder:
@@ -651,8 +660,8 @@ async def test_refusals_that_are_for_good_are_told(founded: tuple[Path, Identity
 
 
 async def test_refused_attempts_of_one_address_are_limited(founder: Founder, monkeypatch):
-    take = AttemptLimit.take  # with a clock that stands still
-    monkeypatch.setattr(AttemptLimit, "take", lambda self, address, now: take(self, address, 0.0))
+    take = JoinRateLimiter.take  # with a clock that stands still
+    monkeypatch.setattr(JoinRateLimiter, "take", lambda self, address, now: take(self, address, 0.0))
     answers = [await post(founder, call()) for _ in range(8)]
     assert [status for status, _ in answers[:5]] == [403] * 5
     assert {(status, p.code, p.again) for status, p in answers[5:]} == {(429, "overloaded", True)}
@@ -667,7 +676,7 @@ async def test_many_nodes_behind_one_address_join_together(founder: Founder, tmp
     assert len(founder.state.members) == 30
 
 
-async def test_only_so_many_join_at_once(founded: tuple[Path, Identity], tmp_path: Path):
+async def test_only_so_many_join_at_once(founded: tuple[Path, NodeIdentity], tmp_path: Path):
     async with listening(Founder(*founded), joins_max=1) as founder:
         founder.make_token(uses=2)
         go, waiting = asyncio.Event(), asyncio.Event()
@@ -718,7 +727,9 @@ async def test_no_secret_gets_into_a_log(founder: Founder, tmp_path: Path, caplo
 def test_the_messages_of_a_join_hide_their_secrets_when_printed():
     request = JoinRequest(node_id="n2", address="h:1")
     printed = repr(JoinCall(secret=SECRET, csr=b"", request=request))
-    printed += repr(JoinAnswer(node_cert=b"", ca_cert=b"", gossip_keys=[SECRET], cluster_id="c", members=[]))
+    printed += repr(
+        JoinResponse(node_cert=b"", ca_cert=b"", gossip_keys=[SECRET], cluster_id="c", members=[])
+    )
     assert "secret of" not in printed
     assert "n2" in printed
 
@@ -727,7 +738,7 @@ def test_the_messages_of_a_join_hide_their_secrets_when_printed():
 
 
 def test_attempts_come_back_with_time_and_are_counted_for_each_address():
-    limit = AttemptLimit(5.0)
+    limit = JoinRateLimiter(5.0)
     assert [limit.take("a", 0.0) for _ in range(5)] == [0.0] * 5
     assert limit.take("a", 0.0) == pytest.approx(0.2)
     assert limit.take("b", 0.0) == 0.0
@@ -737,16 +748,16 @@ def test_attempts_come_back_with_time_and_are_counted_for_each_address():
 
 
 def test_a_good_attempt_does_not_count():
-    limit = AttemptLimit(5.0)
+    limit = JoinRateLimiter(5.0)
     for _ in range(100):
         assert limit.take("a", 0.0) == 0.0
-        limit.give_back("a", 0.0)
+        limit.refund("a", 0.0)
     assert [limit.take("a", 0.0) for _ in range(5)] == [0.0] * 5
     assert limit.take("a", 0.0) > 0
 
 
 def test_addresses_that_are_remembered_have_a_bound():
-    limit = AttemptLimit(5.0, addresses_max=3)
+    limit = JoinRateLimiter(5.0, addresses_max=3)
     for address in "abcd":
         limit.take(address, 0.0)
     assert len(limit) == 3

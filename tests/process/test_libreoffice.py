@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from node.language.values import Bytes, from_json, to_json
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.values import Bytes, from_json, to_json
 
 OFFICE = shutil.which("soffice")
 pytestmark = pytest.mark.skipif(

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from node.errors import OutcomeUnknown
-from node.links import Calls, LinkClass
+from node.peers import PeerRpc, TrafficClass
 from tests.transcripts import transcribed
 from tests.unit.links.rig import End, identity_of, identity_to_json, mesh
 from tests.waiting import until
@@ -156,7 +156,7 @@ async def test_a_call_to_a_process_that_is_killed_is_unknown() -> None:
     async with remotes("b") as (b,):
         own = mesh("a", tls=True)
         End(own)
-        calls = Calls(own)
+        calls = PeerRpc(own)
         own.set_address("b", b.address)
         try:
             calling = asyncio.create_task(calls.call("b", "engine.get", b"", timeout_s=None))
@@ -164,7 +164,7 @@ async def test_a_call_to_a_process_that_is_killed_is_unknown() -> None:
             b.process.kill()
             with pytest.raises(OutcomeUnknown):
                 await asyncio.wait_for(calling, 5)
-            assert not own.is_up("b", LinkClass.API)
+            assert not own.is_up("b", TrafficClass.API)
         finally:
             await calls.close()
             await own.close()

@@ -11,7 +11,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-from node.coordinator.state.key_rows import decode_row, execution_of
+from node.coordinator.state.privacy.key_rows import decode_row, execution_of
 from tests.cluster_process import running_cluster
 from tests.marked import Person, Refused, flow, node_options, step
 from tests.process.test_sealing import found_in_files, found_in_memory

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from node.identity.contexts import client_context, server_context
 from node.identity.identity import load_identity
-from node.links.mesh import Mesh
-from node.links.settings import LinkClass, LinkSettings
+from node.identity.tls_contexts import client_context, server_context
+from node.peers.mesh import Mesh
+from node.peers.settings import PeerSettings, TrafficClass
 from tests.cluster_load import restart
 from tests.cluster_process import Cluster, running_cluster
 
@@ -31,17 +31,17 @@ async def outsider(directory: Path, cluster: Cluster) -> AsyncIterator[list[str]
         version="1.0",
         server_tls=server_context(identity),
         client_tls=client_context(identity),
-        settings=LinkSettings(redial_s=0.001, redial_max_s=0.002),
+        settings=PeerSettings(redial_s=0.001, redial_max_s=0.002),
     )
     let_in: list[str] = []
-    for cls in (LinkClass.TASK, LinkClass.API):
+    for cls in (TrafficClass.TASK, TrafficClass.API):
         mesh.handle(
             cls, on_frames=lambda peer, frames: None, on_up=lambda peer: let_in.append(cluster.name_of(peer))
         )
     try:
         for name, node in cluster.nodes.items():
             mesh.set_address(cluster.ids[name], cluster.cluster_address(node))
-            for cls in (LinkClass.TASK, LinkClass.API):
+            for cls in (TrafficClass.TASK, TrafficClass.API):
                 mesh.want(cluster.ids[name], cls)
         yield let_in
     finally:

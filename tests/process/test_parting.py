@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
-from node.worker import parting
+from node.language import codec
+from node.worker.scheduling import handover
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import run_cli
 from tests.process.worker_pool import running_pool
 from tests.transcripts import transcribed
 from tests.waiting import eventually, until
 from thaiyyal.client import Start, SyncClient
-from workflow import codec
 
 STEPS = "tests.process.parting_steps"
 OPTIONS = ("--slots", "2", "--load", STEPS)
@@ -113,7 +113,7 @@ async def test_a_step_that_is_given_up_ends_its_runner_only_after_the_write_besi
         await until(lambda: (tmp_path / "w").exists() and (tmp_path / "p").exists())
         under_test.pool.give_up([pure])
         under_test.pool.cancel(*pure)  # as a leader says that does not know of it
-        await asyncio.sleep(3 * parting.LOOK_S)
+        await asyncio.sleep(3 * handover.CHECK_INTERVAL_S)
         assert not under_test.outcomes
         go.touch()
         assert (await under_test.result(write)).error is None

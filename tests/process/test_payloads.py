@@ -18,7 +18,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.api.transfers import uploads_max
+from node.api.shared.payload_transfers import uploads_max
 from tests import login
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess

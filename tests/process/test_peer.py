@@ -17,9 +17,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from node.api.access_settings import AccessSettings
+from node.api.auth.settings import AccessSettings
 from node.identity.node_roles import MAY_SEND, rule_of
-from node.process.failures import Cure, PeerFailed
+from node.process.failures import FailureRemedy, PeerFailed
 from node.process.peer import Peer
 from node.process.settings import NodeSettings
 from tests import login
@@ -82,8 +82,8 @@ async def test_every_question_that_a_node_answers_to_others_has_a_rule_for_who_m
     peer = Peer(settings(tmp_path / "data"))
     await peer.start()
     try:
-        assert peer._up is not None
-        rules = {method: rule_of(f"call.{method}") for method in peer._up.node.links.calls.methods()}
+        assert peer._running is not None
+        rules = {method: rule_of(f"call.{method}") for method in peer._running.node.links.calls.methods()}
         assert [method for method, rule in rules.items() if rule is None] == []
         assert set(rules.values()) == {what for what in MAY_SEND if what.startswith("call.")}
     finally:
@@ -96,8 +96,8 @@ async def test_a_node_whose_neighbours_have_moved_says_where_it_looked_and_what_
     peer = Peer(settings(tmp_path / "data"))
     await peer.start()
     try:
-        assert peer._up is not None
-        neighbours = peer._up.node.links.neighbours
+        assert peer._running is not None
+        neighbours = peer._running.node.links.neighbours
         await until(lambda: neighbours.join_error)
         assert "127.0.0.1:9" in neighbours.join_error
         assert "--join HOST:PORT" in neighbours.join_error
@@ -206,7 +206,7 @@ async def test_a_certificate_that_cannot_be_used_is_found_out_before_a_cluster_i
     access = AccessSettings(tls_cert=tmp_path / "junk.pem", tls_key=tmp_path / "junk.pem")
     with pytest.raises(PeerFailed, check=transcribed("junk.pem")) as failed:
         await Peer(replace(settings(tmp_path / "data"), access=access)).start()
-    assert failed.value.cure is Cure.SETTINGS
+    assert failed.value.remedy is FailureRemedy.SETTINGS
     assert not (tmp_path / "data" / "security").exists()
 
 

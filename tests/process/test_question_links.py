@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from node.features.links.held import held_files_max
+from node.features.approvals.signed_links.upload_quota import held_files_max
 from node.identity.master_keys import new_key_text
 from node.values.references import PAYLOAD_BYTES_MAX
 from tests.node_process import NodeProcess, node

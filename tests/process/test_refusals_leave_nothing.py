@@ -53,7 +53,7 @@ async def peer(tmp_path, monkeypatch):
     try:
         known = Load(start(workflow=ONE, wait_s=30), statuses=(200,), must_hold=b'"completed"')
         await known.run(*peer.address, in_flight=1, requests=1)
-        monkeypatch.setattr(peer._up.node.voter.coordinator.leader.waiting_clients, "let_in", refuse)
+        monkeypatch.setattr(peer._running.node.voter.coordinator.leader.waiting_clients, "admit", refuse)
         yield peer
     finally:
         await peer.stop()
@@ -67,7 +67,7 @@ async def test_requests_that_are_refused(peer):
 
 async def test_starts_that_another_node_has_passed_on(peer):
     async def refused(**fields):
-        [answer] = await peer._up.node.voter.coordinator.start(
+        [answer] = await peer._running.node.voter.coordinator.start(
             [StartRequest(execution_id="0" * 26, **fields)], wait_s=1
         )
         assert isinstance(answer, ThaiyyalError)

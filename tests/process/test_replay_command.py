@@ -21,19 +21,19 @@ from typing import Any, Final, NamedTuple
 import pytest
 from aiohttp import web
 
-from cli.replay import taking
-from cli.replay.wording import _ISOLATIONS
+from cli.debugging.replay import bundle_sources
+from cli.debugging.replay.summary import _ISOLATIONS
 from node.descriptors import open_process
-from node.replaying.change import Change
-from node.replaying.runners.messages import Setup
-from node.replaying.runners.runner import Runner, RunnerFailed
-from node.replaying.verdicts import Verdict
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.runners.messages import ReplayRunnerSetup
+from node.features.debugging.replay.runners.runner import ReplayRunner, RunnerFailed
+from node.features.debugging.replay.verdicts import ReplayVerdict
 from tests import forks
 from tests.node_process import ROOT, NodeProcess, node, run_cli
 from tests.terminal import on_terminal
 from tests.transcripts import transcribed
+from thaiyyal._transport.connection import RetrySettings
 from thaiyyal.client import Client
-from thaiyyal.connection import RetrySettings
 
 STEPS: Final = "tests.replay_steps"
 GUIDE: Final = (ROOT / "docs" / "how-to" / "try-a-change.md").read_text()
@@ -46,9 +46,9 @@ soak: Final = pytest.mark.skipif(
 # As in a container: the command and all below it are refused namespaces, and filters of their own.
 REFUSING: Final = """
 import ctypes, errno, os, sys
-from node.replaying.runners.isolation import _Program
-from node.worker.walls.system_calls import _ALLOW, _ARGUMENTS, _IF_EQUAL, _LOAD, _RETURN, MACHINES
-from node.worker.walls.system_calls import _beginning, _do, _fail, _on
+from node.features.debugging.replay.runners.isolation import _Program
+from node.worker.sandbox.system_calls import _ALLOW, _ARGUMENTS, _IF_EQUAL, _LOAD, _RETURN, MACHINES
+from node.worker.sandbox.system_calls import _prologue as _beginning, _instruction as _do, _fail, _on
 at, libc = MACHINES.index(os.uname().machine), ctypes.CDLL(None)
 refuse, allow = _fail(errno.EPERM), _do(_RETURN, _ALLOW)
 code = [*_beginning(at), *_on((272, 97)[at], refuse)]
@@ -127,13 +127,13 @@ def has_namespaces() -> bool:
     return subprocess.run([sys.executable, "-S", "-c", probe]).returncode == 0
 
 
-def verdicts(bundle: bytes, *workflows: dict[str, Any], timeout_s: float = 60) -> list[Verdict]:
+def verdicts(bundle: bytes, *workflows: dict[str, Any], timeout_s: float = 60) -> list[ReplayVerdict]:
     """Of one process."""
 
-    async def work() -> list[Verdict]:
-        runner = await Runner.start(Setup(modules=(STEPS,)))
+    async def work() -> list[ReplayVerdict]:
+        runner = await ReplayRunner.start(ReplayRunnerSetup(modules=(STEPS,)))
         try:
-            changes = [Change(workflow=json.dumps(each).encode()) for each in workflows]
+            changes = [ReplayChange(workflow=json.dumps(each).encode()) for each in workflows]
             return [(await runner.replay(bundle, each, timeout_s=timeout_s)).verdict for each in changes]
         finally:
             await runner.close()
@@ -208,7 +208,7 @@ def test_the_network_is_gone_before_a_module_is_imported(
     )
     monkeypatch.chdir(tmp_path)
     with pytest.raises(RunnerFailed) as failed:
-        asyncio.run(Runner.start(Setup(modules=("eager",))))
+        asyncio.run(ReplayRunner.start(ReplayRunnerSetup(modules=("eager",))))
     assert without_line_numbers(str(failed.value)) == transcribed("eager", f"127.0.0.1:{port}")
     assert callers(listener) == 0
 
@@ -319,7 +319,9 @@ def test_a_listing_leaves_out_trials_other_versions_and_what_is_under_way(place:
         async def names() -> list[str]:
             async with Client(place.node.address) as own:
                 wish: Any = SimpleNamespace(**usual | filters)
-                return [taken.name async for taken, _ in taking.of_listing(own, wish, workflow)]
+                return [
+                    taken.name async for taken, _ in bundle_sources.bundles_from_listing(own, wish, workflow)
+                ]
 
         return asyncio.run(names())
 
@@ -347,7 +349,9 @@ def test_a_cluster_that_is_busy_is_asked_again_and_what_it_refuses_costs_one_exe
             async with Client(
                 f"127.0.0.1:{server.addresses[0][1]}", retry=RetrySettings(attempts_max=1)
             ) as own:
-                return [done async for _, done in taking.of_targets(own, ["0001", "0002"], ())]
+                return [
+                    done async for _, done in bundle_sources.bundles_from_targets(own, ["0001", "0002"], ())
+                ]
         finally:
             await server.cleanup()
 

@@ -15,9 +15,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.api.router import FOUND, Route
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission
 from node.features.api import routes
-from node.rights.permissions import ROLES, RULES, Permission
 from tests.node_process import NodeProcess, node
 from tests.seeds import some
 from tests.transcripts import transcribed
@@ -307,7 +307,7 @@ def seen(answers: dict[str, Answer]) -> dict[str, Any]:
 
 
 def is_for(route: Route, role: str, everywhere: bool) -> bool:
-    rule = RULES[route.permission]
+    rule = PERMISSION_REQUIREMENTS[route.permission]
     if rule.role is None:
         return True
     return ROLES.index(role) >= ROLES.index(rule.role) and (everywhere or not rule.everywhere)
@@ -439,7 +439,7 @@ def test_what_is_hidden_is_answered_like_what_never_was(hidden: Hidden, name: st
         is_list = "{" not in route.path and route.method == "GET"
         if (
             is_list
-            or route.thing.partition(" ")[0] not in ("Workflow", FOUND)
+            or route.resource.partition(" ")[0] not in ("Workflow", CHECKED_ON_LOOKUP)
             or route.name in MAKES_A_NEW_ONE
         ):
             continue

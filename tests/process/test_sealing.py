@@ -18,7 +18,7 @@ import pytest
 from hypothesis import example, given, settings
 
 from node.identity.master_keys import new_key_text
-from node.worker.redaction import forms_of
+from node.worker.data_protection.redaction import iter_encoded_forms
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import NodeProcess
 from tests.property.workflow.test_values_pass import json_values, nested
@@ -250,13 +250,13 @@ def found_in_files(directory: Path, text: str) -> list[str]:
     would drop the SQLite locks of an embedded node.
     """
     command = [sys.executable, "-I", "-S", "-c", _SEARCH_FILES, str(directory)]
-    forms = json.dumps(list(forms_of(text))).encode()
+    forms = json.dumps(list(iter_encoded_forms(text))).encode()
     return json.loads(subprocess.run(command, input=forms, stdout=subprocess.PIPE, check=True).stdout)
 
 
 def found_in_memory(pid: int, text: str) -> list[str]:
     """The same for the memory of a process, as a core of it would show."""
-    forms = [form.encode() for form in forms_of(text)]
+    forms = [form.encode() for form in iter_encoded_forms(text)]
     found = []
     with open(f"/proc/{pid}/mem", "rb", buffering=0) as memory:
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
@@ -382,7 +382,7 @@ def test_a_secret_reaches_the_service_and_nothing_else(cluster: Cluster) -> None
     listed = node.request("GET", "/v1/secrets")
     assert [secret["name"] for secret in listed["secrets"]] == ["SERVICE"]
     shown = json.dumps([view, failed, listed], ensure_ascii=False)
-    assert not [form for form in forms_of(SECRET) if form in shown]
+    assert not [form for form in iter_encoded_forms(SECRET) if form in shown]
     assert found_in_files(cluster.directory, SECRET) == []
 
 

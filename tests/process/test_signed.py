@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from node.rights.rules import read
+from node.authorization.policies import parse_policies
 from tests.cluster_process import Cluster, running_cluster
 from tests.node_process import ROOT
 from tests.ssh_keys import NAMESPACE, Key, ssh_keygen
@@ -44,7 +44,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.mark.parametrize("text", RULES)
 def test_a_rule_of_the_manual_is_one(text: str) -> None:
-    assert len(read(text)) == 1
+    assert len(parse_policies(text)) == 1
 
 
 async def test_only_what_was_signed_is_registered_and_the_cluster_keeps_who_signed(

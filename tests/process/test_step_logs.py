@@ -7,8 +7,8 @@ from pathlib import Path
 
 from tests.node_process import node, run_cli
 from tests.waiting import eventually
+from thaiyyal.api.executions.step_logs import StepLine
 from thaiyyal.client import SyncClient
-from thaiyyal.logs import StepLine
 
 TALKS = {
     "language": 2,

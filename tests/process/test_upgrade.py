@@ -20,8 +20,8 @@ from typing import Any
 import pytest
 
 from benchmarks.history import LAST_RELEASE, PACKAGES, source_of
-from cli import exits
-from node.coordinator.state.levels import LEVEL
+from cli.common import exits
+from node.coordinator.state.feature_levels import LEVEL
 from tests.cluster_load import Load, check_engines, check_logs
 from tests.cluster_process import Cluster
 from tests.described_packages import one_step
@@ -271,7 +271,7 @@ def future(tmp_path: Path) -> Release:
     future.empty.mkdir()
     for package in PACKAGES:
         shutil.copytree(ROOT / package, future.code / package, ignore=shutil.ignore_patterns("__pycache__"))
-    levels = future.code / "node" / "coordinator" / "state" / "levels.py"
+    levels = future.code / "node/coordinator/state/feature_levels.py"
     text = levels.read_text()
     ours = f"LEVEL: Final = {LEVEL}\n"
     assert ours in text

@@ -11,17 +11,17 @@ from pathlib import Path
 import pytest
 
 from node.features.secrets.store import StoreUnavailable
-from node.values.in_runner import RunnerPayloads
+from node.language.steps.base import NamedClient
 from node.values.references import manifest_of, object_path
-from node.worker.proxies import Proxies
-from node.worker.running_as import RunnerUser
-from node.worker.walls import turns, walled
-from node.worker.walls.wall import counts_processes_apart
+from node.values.runner_payloads import RunnerPayloads
+from node.worker.http_steps.proxies import Proxies
+from node.worker.sandbox import sandboxed_runner, slot_allocator
+from node.worker.sandbox.builder import has_per_namespace_nproc
+from node.worker.supervision.runner_user import RunnerUser
 from tests.process.worker_pool import is_alive, key_of
 from tests.transcripts import transcribed
 from tests.waiting import until
 from tests.walls import WALLED, needs_walls, walled_pool
-from workflow.steps.base import NamedClient
 
 pytestmark = needs_walls
 
@@ -42,7 +42,7 @@ async def test_a_step_cannot_read_the_tmp_of_another_tenant_or_of_the_machine(tm
 
 async def test_a_sandboxed_runner_can_import_the_formats_on_first_use():
     async with walled_pool() as pool:
-        module = "__import__('workflow.level2.formats.yaml_writing', fromlist=['write_yaml'])"
+        module = "__import__('node.language.v2.formats.yaml_writing', fromlist=['write_yaml'])"
         assert await pool.evaluate(f"{module}.write_yaml(['a'])") == "- a\n"
 
 
@@ -52,7 +52,7 @@ async def test_a_runner_is_ended_before_its_place_serves_other_rights():
         first = await pool.value("whoami", workflow="refund")
         assert first["is_walled"]
         assert await pool.value("whoami", workflow="invoice") == first, "their rights are the same"
-        (runner,) = pool.pool.walls.runners()
+        (runner,) = pool.pool.sandboxes.runners()
         pid = runner.process.pid
         await until(lambda: pool.pool.stats().runners_started == 3)  # the shared one, that one, a blank one
         assert await pool.value("whoami", workflow="payroll") != first
@@ -61,7 +61,7 @@ async def test_a_runner_is_ended_before_its_place_serves_other_rights():
 
 
 async def test_rights_that_always_have_work_make_room_for_those_that_wait(monkeypatch):
-    monkeypatch.setattr(turns, "TURN_S", 0.05)
+    monkeypatch.setattr(slot_allocator, "TIME_SLICE_S", 0.05)
     async with walled_pool(walled_runners_max=1) as pool:
         many = [pool.submit("whoami", data={"sleep_s": 0.01}, tenant="busy") for _ in range(3000)]
         await pool.outcome(many[0])
@@ -114,7 +114,8 @@ async def test_what_a_runner_says_of_plans_and_of_its_page_is_not_believed():
         pool.pool.submit([frame])
         await pool.outcome(key_of(frame))
         outbox = (
-            "from node.worker.user_steps import current_attempt\noutbox = current_attempt.get()._outbox\n"
+            "from node.worker.python_steps.user_steps import "
+            "current_attempt\noutbox = current_attempt.get()._outbox\n"
         )
         plan = f"m.FromPlan({frame.task.plan_hash!r}, [m.SegmentKind(False, 'it', 'whoami', 1, 1)])"
         await pool.evaluate(f"{outbox}import node.worker.messages as m\noutbox.send({plan})")
@@ -132,20 +133,20 @@ async def test_a_runner_has_no_credentials_and_no_big_values_but_those_of_its_ta
     for digest, content in ((manifest.reference.hash, manifest.encoded()), (manifest.chunks[0], value)):
         object_path(tmp_path / "objects", digest).parent.mkdir(parents=True, exist_ok=True)
         object_path(tmp_path / "objects", digest).write_bytes(content)
-    assert RunnerPayloads(tmp_path).object(manifest.chunks[0]) == value
+    assert RunnerPayloads(tmp_path).read_object(manifest.chunks[0]) == value
     async with walled_pool(
         payload_dir=str(tmp_path),
         http_clients={"bank": NamedClient("https://bank.example", {"Authorization": "hunter2"})},
         proxies=Proxies(http="http://me:hunter2@proxy.example"),
     ) as pool:
-        attempt = "from node.worker.user_steps import current_attempt\nattempt = current_attempt.get()\n"
+        attempt = "from node.worker.python_steps.user_steps import current_attempt\nattempt = current_attempt.get()\n"
         told = await pool.evaluate(
             attempt + "[attempt._settings.http_clients, attempt._settings.proxies.http]"
         )
         assert told == [{}, ""]
         read = (
-            attempt
-            + "from node.worker.walls.inside import AskedValues\nAskedValues(attempt._outbox).object({!r})"
+            attempt + "from node.worker.sandbox.payload_client import SandboxPayloadClient "
+            "as AskedValues\nAskedValues(attempt._outbox).object({!r})"
         )
         for digest in (manifest.reference.hash, manifest.chunks[0]):
             result = await pool.run("evaluate", data={"code": read.format(digest)})
@@ -188,7 +189,7 @@ async def test_a_write_that_fails_is_not_started_again_because_a_step_before_it_
     definition = json.dumps({"language": 2, "nodes": nodes, "edges": [{"source": "rate", "target": "pay"}]})
     async with walled_pool() as pool:
         pool.rules = ""
-        pool.door.serve("secret", late_at_first)
+        pool.door.register_provider("secret", late_at_first)
         assert (await pool.run("", definition=definition.encode())).error.node == "pay"
         assert [line.text for line in pool.logs] == ["paying"]
 
@@ -213,10 +214,10 @@ async def test_a_thread_that_prints_without_end_does_not_fill_the_log_of_the_nod
 
 
 async def test_a_runner_that_asks_and_does_not_read_the_answers_is_replaced(monkeypatch):
-    monkeypatch.setattr(walled, "_UNREAD_BYTES_MAX", 1000)
+    monkeypatch.setattr(sandboxed_runner, "_UNREAD_BYTES_MAX", 1000)
     code = """
 import node.worker.messages as m, threading
-from node.worker.user_steps import current_attempt
+from node.worker.python_steps.user_steps import current_attempt
 outbox = current_attempt.get()._outbox
 type(outbox.asks).answered = lambda *_: threading.Event().wait()
 [outbox.send(m.FromAsk(0, number, "it", "secret", "a")) for number in range(20_000)].clear()
@@ -228,7 +229,7 @@ type(outbox.asks).answered = lambda *_: threading.Event().wait()
 
 
 async def test_a_fork_loop_meets_a_bound_and_walled_processes_go_first_when_memory_runs_out():
-    if not counts_processes_apart(os.uname().release):
+    if not has_per_namespace_nproc(os.uname().release):
         pytest.skip("this kernel counts all processes of a user together")
     code = """
 import contextlib, subprocess
@@ -262,4 +263,4 @@ async def test_behind_the_wall_steps_are_the_runner_user_too():
     async with walled_pool(user=user) as pool:
         code = "import getpass\n[os.getuid(), getpass.getuser(), Path('/tmp/mine').write_text('x')]"
         assert await pool.evaluate(code) == [user.uid, "nobody", 1]
-        assert os.stat(f"/proc/{pool.pool.walls.runners()[0].process.pid}").st_uid == user.uid
+        assert os.stat(f"/proc/{pool.pool.sandboxes.runners()[0].process.pid}").st_uid == user.uid

@@ -8,11 +8,11 @@ import random
 
 import pytest
 
-from node.worker.walls import turns
+from node.language import codec
+from node.worker.sandbox import slot_allocator
 from tests.process.worker_pool import result_of
 from tests.waiting import until
 from tests.walls import WALLED, needs_walls, walled_pool
-from workflow import codec
 
 pytestmark = [
     needs_walls,
@@ -23,7 +23,7 @@ OTHER = 'permit (principal in Workflow::"w1", action == Action::"connect", resou
 
 
 async def test_each_task_has_one_outcome_no_process_serves_two_tenants_and_nothing_is_left(monkeypatch):
-    monkeypatch.setattr(turns, "TURN_S", 0.3)
+    monkeypatch.setattr(slot_allocator, "TIME_SLICE_S", 0.3)
     errors = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context))
     chance, tenants = random.Random(1), {}
@@ -37,7 +37,7 @@ async def test_each_task_has_one_outcome_no_process_serves_two_tenants_and_nothi
                 {"sleep_s": chance.choice((0, 0.002, 0.03))},
             )
             tenants[pool.submit(step, data=data, tenant=tenant, workflow=workflow)] = tenant
-            runners, what = pool.pool.walls.runners(), chance.randrange(400)
+            runners, what = pool.pool.sandboxes.runners(), chance.randrange(400)
             assert len(runners) <= 3
             if what < 10:
                 pool.pool.cancel(*chance.choice(pool.pool.running()))

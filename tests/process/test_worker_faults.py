@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from node.worker.messages import Lost, TaskKey
-from node.worker.runner import RESULTS_HELD_MAX
-from node.worker.supervisor import WorkerStartFailed
+from node.worker.messages import AttemptLoss, TaskKey
+from node.worker.runner import RESULT_BATCH_MAX
+from node.worker.supervision.supervisor import WorkerStartFailed
 from tests.process.worker_pool import PoolUnderTest, is_alive, running_pool
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
@@ -34,7 +34,7 @@ def freeze(pid: int) -> None:
     os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOWAIT)
 
 
-def lost_of(under_test: PoolUnderTest, key: TaskKey) -> Lost:
+def lost_of(under_test: PoolUnderTest, key: TaskKey) -> AttemptLoss:
     lost = under_test.outcomes[key].lost
     assert lost is not None
     return lost
@@ -110,7 +110,9 @@ async def test_sigkill_from_outside_reports_the_running_task_first_and_io_tasks_
         await under_test.until(lambda: len(under_test.outcomes) == 2)
         assert under_test.order == [cpu, io]
         assert lost_of(under_test, cpu).at_fault
-        assert lost_of(under_test, io) == Lost("out_of_memory", lost_of(under_test, cpu).reason, True, False)
+        assert lost_of(under_test, io) == AttemptLoss(
+            "out_of_memory", lost_of(under_test, cpu).reason, True, False
+        )
         await still_works(under_test)
 
 
@@ -128,7 +130,7 @@ async def test_results_that_a_runner_sent_before_it_died_are_kept():
         under_test.pool.submit([*frames, under_test.frame("end_process", data={"how": "kill"})])
         await under_test.until(lambda: len(under_test.outcomes) == 61)
         results = [outcome for outcome in under_test.outcomes.values() if outcome.result is not None]
-        assert 60 - len(results) < RESULTS_HELD_MAX, "only what the runner still held back is lost"
+        assert 60 - len(results) < RESULT_BATCH_MAX, "only what the runner still held back is lost"
 
 
 async def test_what_a_step_has_started_dies_with_its_runner(tmp_path: Path):

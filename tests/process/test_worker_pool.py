@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from node.errors import Overloaded
+from node.language import codec
+from node.language.messages import TRY_BITS
+from node.language.values import Bytes
 from node.worker.messages import TaskHeartbeat, TaskKey
-from node.worker.supervisor import WorkerStartFailed
+from node.worker.supervision.supervisor import WorkerStartFailed
 from tests.process.worker_pool import PoolUnderTest, key_of, running_pool, usage_of
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow import codec
-from workflow.messages import TRY_BITS
-from workflow.values import Bytes
 
 
 async def test_a_step_of_the_users_own_gets_its_data_and_its_result_comes_back():

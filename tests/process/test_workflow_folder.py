@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from cli import workflow_folder
 from cli.main import main
-from cli.workflow_folder_plan import make_plan
+from cli.workflows import folder_sync
+from cli.workflows.folder_plan import make_plan
 from tests.node_process import NodeProcess, node
 from tests.ssh_keys import Key
 from tests.transcripts import Transcribed, note_command, transcribed
@@ -231,7 +231,7 @@ def test_nothing_is_sent_to_a_cluster_that_changed_since_the_plan(
         return items
 
     write(a=flow(1), b=flow(1))
-    monkeypatch.setattr(workflow_folder, "make_plan", overtaken)
+    monkeypatch.setattr(folder_sync, "make_plan", overtaken)
     assert run("apply w --force", 1) == transcribed("b")
     run("show a", 4)
 

@@ -77,7 +77,9 @@ _PAGING = ("cursor", "next_cursor", "next_after", "next_before")
 
 @cache
 def schema() -> GraphQLSchema:
-    return build_schema((ROOT / "node" / "graphql" / "schema.graphql").read_text(), assume_valid=True)
+    return build_schema(
+        (ROOT / "node/features/graphql/resolver/schema.graphql").read_text(), assume_valid=True
+    )
 
 
 def fields_of(kind: str) -> dict[str, GraphQLField]:

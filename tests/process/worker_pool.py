@@ -12,22 +12,14 @@ from typing import Any
 
 import msgspec
 
-from node.worker.door import Door
-from node.worker.hosts.hosts import Hosts
-from node.worker.messages import (
-    LogLine,
-    SegmentResult,
-    Task,
-    TaskFrame,
-    TaskHeartbeat,
-    TaskKey,
-    TaskOutcome,
-)
+from node.language import codec
+from node.language.messages import Usage
+from node.worker.broker.access_broker import AccessBroker
+from node.worker.hosts.manager import HostManager
+from node.worker.messages import LogLine, SegmentResult, Task, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
 from node.worker.pool import WorkerPool
 from node.worker.settings import WorkerSettings
 from tests.waiting import DEADLINE_S
-from workflow import codec
-from workflow.messages import Usage
 
 STEPS = "tests.process.worker_steps"
 
@@ -36,7 +28,12 @@ class PoolUnderTest:
     """A pool, what it was given, and what it has delivered."""
 
     def __init__(
-        self, *, slots: int = 1, door: Door | None = None, hosts: Hosts | None = None, **settings: Any
+        self,
+        *,
+        slots: int = 1,
+        door: AccessBroker | None = None,
+        hosts: HostManager | None = None,
+        **settings: Any,
     ) -> None:
         self.definitions: dict[bytes, bytes] = {}
         self.fetched: list[bytes] = []
@@ -55,7 +52,7 @@ class PoolUnderTest:
             fetch_plan=self._fetch,
             on_heartbeats=self._on_heartbeats,
             on_logs=self._on_logs,
-            door=door,
+            access_broker=door,
             hosts=hosts,
             may_write_until=lambda: self.may_write_until,
         )

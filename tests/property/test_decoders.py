@@ -22,25 +22,26 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip import codec as gossip_codec
-from gossip.errors import Malformed
+from gossip.errors import MalformedGossipMessage
 from gossip.messages import decode_datagram
 from gossip.meta import decode_meta
-from node.cluster import trust_wire
-from node.cluster import wire as engine
 from node.cluster.payloads import wire as payload_wire
-from node.cluster.signing import admission_of
+from node.cluster.pki import trust_wire
+from node.cluster.pki.certificate_signer import decode_admission
+from node.cluster.rpc import wire as engine
 from node.errors import RequestInvalid
-from node.features.audit.verify import ChainBroken, verify
-from node.features.backup.format import BackupInvalid, Decoder
+from node.features.audit.log.verification.export_verifier import ChainBroken, verify
+from node.features.backup.format import BackupDecoder, BackupInvalid
 from node.identity import authority, join_server
 from node.identity import join_tokens as tokens
-from node.links import call_messages, hello, wire
+from node.language import codec
+from node.peers import hello, rpc_messages, wire
 from node.values import references
-from node.worker import frames, process, session
+from node.worker import frames, task_protocol
+from node.worker.supervision import runner_process
 from raft import journal_format
 from raft import messages as raft
 from tests import formats
-from workflow import codec
 
 SOAK: Final = bool(os.environ.get("THAIYYAL_SOAK"))
 TRIES: Final = 10_000 if SOAK else 60
@@ -79,55 +80,59 @@ class TaskWire:
 
 def by_task_link(frame: bytes) -> None:
     links = TaskWire()
-    session.TaskPort("n1", links)  # type: ignore[arg-type]
+    task_protocol.TaskPort("n1", links)  # type: ignore[arg-type]
     links.on_frames("n2", [frame])
 
 
 def put_together(message: bytes) -> None:
-    pieces = wire.Pieces(1000)
+    pieces = wire.FrameAssembler(1000)
     for _ in range(3):
         pieces.add(bytes((wire.PIECE,)) + message)
 
 
 READERS: Final = {
-    "links: frames": Reader(lambda data: wire.decode_frames(b"\x04" + data), (wire.Garbage,), "calls"),
-    "links: pieces": Reader(put_together, (wire.Garbage,)),
+    "links: frames": Reader(
+        lambda data: wire.decode_frames(b"\x04" + data), (wire.MalformedPeerMessage,), "calls"
+    ),
+    "links: pieces": Reader(put_together, (wire.MalformedPeerMessage,)),
     "links: bye": Reader(lambda data: wire.decode_bye(b"\x09" + data), ()),
     "links: hello": Reader(hello.decode_hello, (hello.HelloMalformed,), "links"),
     "links: welcome": Reader(hello.decode_welcome, (hello.HelloMalformed,), "links"),
     "links: refusal": Reader(hello.decode_refusal, (hello.HelloMalformed,), "links"),
-    "calls": Reader(call_messages.decode, UNREADABLE, "calls"),
+    "calls": Reader(rpc_messages.decode, UNREADABLE, "calls"),
     "tasks": Reader(by_task_link, (), "tasks"),
-    "raft: frames": Reader(raft.decode_known, (ValueError,), "raft"),
+    "raft: frames": Reader(raft.decode_known_messages, (ValueError,), "raft"),
     "raft: commands": Reader(raft.decode_commands, (ValueError,), "commands"),
     "raft: head of a segment": Reader(journal_format.decode_head, (ValueError,)),
     "raft: frame of a segment": Reader(lambda data: journal_format.frame_at(data, 0, 0), ()),
-    "gossip: datagrams": Reader(decode_datagram, (Malformed,), "gossip"),
-    "gossip: streams": Reader(gossip_codec.decode, (Malformed,), "gossip"),
-    "gossip: metadata": Reader(decode_meta, (Malformed,), "gossip"),
+    "gossip: datagrams": Reader(decode_datagram, (MalformedGossipMessage,), "gossip"),
+    "gossip: streams": Reader(gossip_codec.decode, (MalformedGossipMessage,), "gossip"),
+    "gossip: metadata": Reader(decode_meta, (MalformedGossipMessage,), "gossip"),
     "joins: the call": Reader(join_server._decode, (RequestInvalid,), "cluster"),
-    "joins: the admission": Reader(admission_of, (RequestInvalid,), "cluster"),
+    "joins: the admission": Reader(decode_admission, (RequestInvalid,), "cluster"),
     "joins: the token": Reader(lambda data: tokens.parse(data.decode("latin-1")), (tokens.TokenInvalid,)),
     "joins: the request for a certificate": Reader(authority.read_csr, (authority.CsrInvalid,)),
     "certificates": Reader(authority.read_certificate, (ValueError,)),
     "trust: follow": Reader(
-        lambda data: trust_wire.decode(data, trust_wire.Follow), (RequestInvalid,), "cluster"
+        lambda data: trust_wire.decode(data, trust_wire.TrustPoll), (RequestInvalid,), "cluster"
     ),
     "trust: told": Reader(
-        lambda data: trust_wire.decode(data, trust_wire.Trusted), (RequestInvalid,), "cluster"
+        lambda data: trust_wire.decode(data, trust_wire.TrustBundle), (RequestInvalid,), "cluster"
     ),
     "engine: questions": Reader(engine.decode_start, UNREADABLE, "engine"),
     "engine: commands": Reader(msgspec.msgpack.Decoder(formats.CommandCall).decode, UNREADABLE, "engine"),
     "payloads: pins": Reader(payload_wire.decode_pin, UNREADABLE, "payloads"),
-    "payloads: references": Reader(lambda data: references.find(data + references.MARK), (ValueError,)),
-    "payloads: manifests": Reader(references.manifest_from, (ValueError,)),
+    "payloads: references": Reader(
+        lambda data: references.find_references(data + references.REFERENCE_MARKER), (ValueError,)
+    ),
+    "payloads: manifests": Reader(references.decode_manifest, (ValueError,)),
     "payloads: fields of a value": Reader(references.fields_of, (ValueError,), "segments"),
     "payloads: items of a value": Reader(references.items_of, (ValueError,), "segments"),
     "values": Reader(codec.decode, (codec.CodecError,), "segments"),
     "runners: frames": Reader(frames.FrameSplitter(1000).feed, (frames.FrameInvalid,)),
-    "runners: messages": Reader(process._decoder.decode, UNREADABLE, "segments"),
+    "runners: messages": Reader(runner_process._decoder.decode, UNREADABLE, "segments"),
     "audit: exports": Reader(lambda data: verify(data.splitlines(), None), (ChainBroken,)),
-    "backups": Reader(lambda data: list(Decoder(io.BytesIO(data), "x").frames()), (BackupInvalid,)),
+    "backups": Reader(lambda data: list(BackupDecoder(io.BytesIO(data), "x").frames()), (BackupInvalid,)),
 }
 
 

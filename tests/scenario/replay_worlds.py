@@ -9,9 +9,9 @@ from contextlib import suppress
 from functools import cache
 
 from node.coordinator.run import commands as c
+from node.language.messages import SegmentResult, StepError
+from node.language.steps.base import HttpFailed, HttpResponse
 from tests.bundles_rig import Run, encoded, step_types_of
-from workflow.messages import SegmentResult, StepError
-from workflow.steps.base import HttpFailed, HttpResponse
 
 CALLED = Counter()
 """Functions that read or write, as they are called."""
@@ -231,12 +231,12 @@ class Troubled(Run):
     def tidy(self) -> None:
         for number in list(self.engine.state.deadletters.letters):
             decisions = [
-                c.RedriveLetters([number]),
-                c.RedriveLetters([number], encoded("edited")),
-                c.ResolveLetter(number, encoded("resolved")),
-                c.PurgeLetters([number]),
+                c.RedriveDeadLettersCommand([number]),
+                c.RedriveDeadLettersCommand([number], encoded("edited")),
+                c.ResolveDeadLetterCommand(number, encoded("resolved")),
+                c.PurgeDeadLettersCommand([number]),
             ]
-            self.engine.do(self.rng.choice(decisions))
+            self.engine.apply_commands(self.rng.choice(decisions))
         with suppress(AssertionError):
             self.retry() if self.x.status == "failed" else self.operate(c.Resume)
 

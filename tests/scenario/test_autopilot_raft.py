@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.cluster.autopilot import Seat
+from node.cluster.membership.autopilot import VoterCandidate
 from tests.cluster_rig import AUTOPILOT, Rig
 from tests.transcripts import transcribed
 from tests.unit.cluster.test_autopilot import Story, learner, voter
@@ -29,7 +29,7 @@ async def grow(rig: Rig, *names: str) -> None:
         await rig.join(name)
 
 
-def outlook(seat: Seat) -> str:
+def outlook(seat: VoterCandidate) -> str:
     """Return the autopilot's description of a learner that has been in this state for a minute."""
     story = Story()
     story.stay(60, voter("n1"), seat)
@@ -40,7 +40,7 @@ async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vot
     await grow(rig, "n1", "n2")
     await until(lambda: rig.learners() == ["n2"])
     leader = await rig.leader()
-    await until(lambda: outlook(learner("n2")) in leader.control.steering.last_decision.next)
+    await until(lambda: outlook(learner("n2")) in leader.control.membership.last_decision.next)
     assert rig.voters() == ["n1"]
     view = await rig.nodes["n2"].control.view()
     assert (view.voters, view.losses_survived, view.voters_wanted) == (1, 0, 3)
@@ -48,7 +48,7 @@ async def test_the_second_node_learns_until_the_third_is_there_and_then_both_vot
 
     await rig.join("n3")
     await rig.until_voters("n1", "n2", "n3")
-    await until(lambda: leader.control.steering.last_decision.next == "")
+    await until(lambda: leader.control.membership.last_decision.next == "")
     view = await rig.nodes["n3"].control.view()
     assert (view.voters, view.voters_live, view.losses_survived) == (3, 3, 1)
 
@@ -133,7 +133,7 @@ async def test_a_learner_without_all_of_history_gets_no_vote(rig: Rig) -> None:
     drained = next(node for node in rig.nodes.values() if not node.leads and node is not fourth)
     await leader.control.drain(drained.name, on=True)
     await until(
-        lambda: outlook(learner("n4", history_complete=False)) in leader.control.steering.last_decision.next
+        lambda: outlook(learner("n4", history_complete=False)) in leader.control.membership.last_decision.next
     )
     assert "n4" not in rig.voters()
     fourth.coordinator.history_is_complete = True
@@ -146,5 +146,5 @@ async def test_a_drain_goes_on_under_the_next_leader(rig: Rig) -> None:
     leader = await rig.leader()
     drained = next(name for name in rig.voters() if name != leader.name)
     await leader.coordinator.drain_member(drained)
-    await leader.control.steering.step_down(2.0)
+    await leader.control.membership.step_down(2.0)
     await until(lambda: drained not in rig.voters() and len(rig.voters()) == 3)

@@ -12,15 +12,15 @@ import msgspec
 import pytest
 
 import tests.scenario.test_forwarding as forwarding
-from node.coordinator.definitions import Compiled
+from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Stage
-from node.features.queues.questions import ForceBreaker, ListBreakers
+from node.features.queues.queries import ForceBreakerState, ListBreakers
+from node.language.messages import SegmentResult, StepError, Task
 from tests.scenario.test_forwarding import running
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
 from tests.waiting import until
-from workflow.messages import SegmentResult, StepError, Task
 
 PLAN = msgspec.structs.replace(
     make_plan([Seg(effect="write", policy=retrying(2, initial_interval_s=0.01))]), step_types=("http",)
@@ -49,7 +49,7 @@ class Sink:
 def sink(monkeypatch: pytest.MonkeyPatch) -> Sink:
     sink = Sink()
     monkeypatch.setattr(forwarding, "behave", sink)
-    compiled = Compiled(PLAN.hash, PAYLOAD, PLAN, msgspec.msgpack.encode(PLAN), "w")
+    compiled = CompiledDefinition(PLAN.hash, PAYLOAD, PLAN, msgspec.msgpack.encode(PLAN), "w")
     monkeypatch.setattr(forwarding, "Plans", lambda *_: lambda raw, packages: compiled)
     return sink
 
@@ -74,7 +74,7 @@ async def test_an_open_breaker_and_what_it_holds_outlive_the_leader(tmp_path: Pa
         leader = await cluster.leader()
         assert leader.coordinator is not None
         state = leader.coordinator.replica.state
-        view = next(view for view in await engine.ask(ListBreakers()) if view.id == id)
+        view = next(view for view in await engine.call_leader(ListBreakers()) if view.id == id)
         assert (view.state, view.forced) == ("open", False)
         assert view.parked >= 20
         for execution_id in late:
@@ -84,12 +84,12 @@ async def test_an_open_breaker_and_what_it_holds_outlive_the_leader(tmp_path: Pa
         check_invariants(state)
 
         sink.down = False
-        (forced,) = await engine.ask(ForceBreaker(id, "closed", by="ann", reason="it is back"))
+        (forced,) = await engine.call_leader(ForceBreakerState(id, "closed", by="ann", reason="it is back"))
         assert (forced.state, forced.forced, forced.by) == ("closed", True, "ann")
         for execution_id in late:
             assert (await engine.get(execution_id, wait_s=10)).status == "completed"
             assert sink.calls[execution_id] == 1
         assert state.breakers.parked == {}
-        await engine.ask(ForceBreaker(id, "auto"))
+        await engine.call_leader(ForceBreakerState(id, "auto"))
         await until(lambda: not state.breakers.rows)
         check_invariants(state)

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from node.coordinator.engine import StartRequest
+from node.language.messages import SegmentResult, Task
 from tests.cluster_rig import Node, Rig
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans
 from tests.waiting import until
-from workflow.messages import SegmentResult, Task
 
 DATE = make_plan([Seg(effect="wait")], name="date")
 
@@ -65,7 +65,7 @@ async def test_a_leader_whose_clock_is_an_hour_ahead_starts_nothing_early(rig: R
     assert leader is wrong
     work(leader, date)
     assert await clock_warning(leader, wrong.name) == transcribed()
-    assert abs(leader.coordinator.judged_wall() - time.time()) < 600.0
+    assert abs(leader.coordinator.consensus_wall_time() - time.time()) < 600.0
     assert (await leader.coordinator.get(view.id)).status == "waiting"
 
     other.clock.ahead_s = 3600.0  # now two of three show that the date has come

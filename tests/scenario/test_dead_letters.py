@@ -18,19 +18,25 @@ import tests.scenario.test_forwarding as forwarding
 from node.coordinator.engine import StartRequest
 from node.coordinator.state.invariants import check_invariants
 from node.errors import NotFound
-from node.features.dead_letters.questions import GetLetter, GroupLetters, ListLetters, change_all, change_one
-from node.features.dead_letters.views import LetterFilter
+from node.features.dead_letters.queries import (
+    GetDeadLetter,
+    GroupDeadLetters,
+    ListDeadLetters,
+    change_all,
+    change_one,
+)
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language import codec
+from node.language.messages import RetryPolicy, SegmentResult, StepPolicy, Task
 from tests.scenario.test_forwarding import Cluster, running
 from tests.seeds import some
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan
 from tests.unit.coordinator.rig import Plans
 from tests.waiting import DEADLINE_S, until
-from workflow import codec
-from workflow.messages import RetryPolicy, SegmentResult, StepPolicy, Task
 
 POLICY = StepPolicy(retry=RetryPolicy(max_attempts=1), on_exhausted="dead_letter")
 PLAN = make_plan([Seg(), Seg(effect="write", after=[0], needs=[0], policy=POLICY)])
-ALL = LetterFilter()
+ALL = DeadLetterFilter()
 
 
 class Sink:
@@ -91,17 +97,17 @@ async def test_letters_are_seen_and_decided_about_from_every_node(tmp_path: Path
     async with running(tmp_path) as cluster, agreeing(cluster):
         ids = await dead(cluster, 4)
         sink.fails = False
-        pages = [await node.engine.ask(ListLetters(ALL)) for node in cluster.nodes.values()]
+        pages = [await node.engine.call_leader(ListDeadLetters(ALL)) for node in cluster.nodes.values()]
         assert all(page == pages[0] for page in pages)
         for node, letter in zip(cluster.nodes.values(), pages[0].items, strict=True):
-            groups = await node.engine.ask(GroupLetters(ALL))
+            groups = await node.engine.call_leader(GroupDeadLetters(ALL))
             assert groups.groups_total == 1
-            seen = await node.engine.ask(GetLetter(letter.id, with_inputs=True))
+            seen = await node.engine.call_leader(GetDeadLetter(letter.id, with_inputs=True))
             assert seen.inputs == {"s0": codec.encode(1.0)}
-            view = await change_one(node.engine.ask, letter.id, "redrive", codec.encode(2.0))
+            view = await change_one(node.engine.call_leader, letter.id, "redrive", codec.encode(2.0))
             assert view.id == letter.execution_id
             with pytest.raises(NotFound):
-                await change_one(node.engine.ask, letter.id, "purge")
+                await change_one(node.engine.call_leader, letter.id, "purge")
         for id in ids:
             assert (await cluster.nodes["w"].engine.get(id, wait_s=10)).status == "completed"
 
@@ -109,13 +115,13 @@ async def test_letters_are_seen_and_decided_about_from_every_node(tmp_path: Path
 async def test_letters_survive_the_death_of_the_leader(tmp_path: Path, sink: Sink) -> None:
     async with running(tmp_path) as cluster, agreeing(cluster):
         ids = await dead(cluster, 20)
-        before = (await cluster.nodes["w"].engine.ask(ListLetters(ALL))).items
+        before = (await cluster.nodes["w"].engine.call_leader(ListDeadLetters(ALL))).items
         leader = await cluster.leader()
         await cluster.kill(leader)
-        assert (await cluster.nodes["w"].engine.ask(ListLetters(ALL))).items == before
+        assert (await cluster.nodes["w"].engine.call_leader(ListDeadLetters(ALL))).items == before
         await cluster.restart(leader.name)
         sink.fails = False
-        changes = await change_all(cluster.nodes["w"].engine.ask, "redrive", ALL)
+        changes = await change_all(cluster.nodes["w"].engine.call_leader, "redrive", ALL)
         assert changes.done == 20
         for id in ids:
             assert (await cluster.nodes["w"].engine.get(id, wait_s=10)).status == "completed"
@@ -133,7 +139,7 @@ async def test_a_change_of_many_is_finished_by_the_next_leader_and_takes_nothing
         assert leader.coordinator is not None
         totals = leader.coordinator.replica.state.deadletters.totals
         engine = cluster.nodes["w"].engine
-        changing = asyncio.ensure_future(change_all(engine.ask, "redrive", ALL))
+        changing = asyncio.ensure_future(change_all(engine.call_leader, "redrive", ALL))
         await until(lambda: totals.redriven > 0)
         assert totals.redriven < count, "it was finished before the leader went"
         if how == "kill":
@@ -174,7 +180,7 @@ async def test_one_decision_that_is_repeated_at_the_next_leader_is_a_success(
         engine = cluster.nodes["w"].engine
         for other in sorted(set(cluster.nodes) - {leader.name, "w"}):
             assert cluster.nodes[other].coordinator is not None
-        changing = asyncio.ensure_future(change_one(engine.ask, "dl-1", "purge"))
+        changing = asyncio.ensure_future(change_one(engine.call_leader, "dl-1", "purge"))
         assert leader.coordinator is not None
         letters = leader.coordinator.replica.state.deadletters
         cut = False

@@ -9,7 +9,7 @@ import asyncio
 import os
 from typing import Any
 
-from node.worker.session import (
+from node.worker.task_protocol import (
     CancelAttempts,
     Heartbeat,
     HeartbeatTaken,

@@ -15,24 +15,24 @@ from typing import Any
 
 import pytest
 
-from node.api.questions import GetHistory
-from node.cluster import wire
-from node.cluster.engine_server import EngineServer
-from node.cluster.forward import ClusterEngine
+from node.api.shared.queries import GetHistory
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.rpc import wire
+from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.forwarding import ClusterEngine
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import ThaiyyalError
-from node.features import questions, schema
-from node.links.calls import Calls
-from node.links.mesh import Mesh
-from node.links.settings import LinkClass
+from node.features import leader_request_types, schema
+from node.language.messages import SegmentResult, Task
+from node.peers.mesh import Mesh
+from node.peers.rpc import PeerRpc
+from node.peers.settings import TrafficClass
 from raft import MemoryNetwork, Raft, RoleChanged, Settings
 from tests.forward_rig import Begun, Wires
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import FakeWorkers, Plans
 from tests.waiting import until
-from workflow.messages import SegmentResult, Task
 
 TWO = chain(2)
 RAFT = Settings(
@@ -50,7 +50,7 @@ def behave(task: Task) -> SegmentResult:
 class Node:
     """One process: with a replica, or (`w`) without."""
 
-    def __init__(self, cluster: Cluster, name: str, calls: wire.Calls) -> None:
+    def __init__(self, cluster: Cluster, name: str, calls: wire.EngineRpc) -> None:
         self.name = name
         self.cluster = cluster
         self.calls = calls
@@ -72,7 +72,7 @@ class Node:
             self.cluster.begun.watch(coordinator)
             self.watch.add_listener(self._leader_changed)
             self.server = EngineServer(
-                self.calls, coordinator, self.watch, node_id=self.name, questions=questions()
+                self.calls, coordinator, self.watch, node_id=self.name, request_types=leader_request_types()
             )
         self.engine = ClusterEngine(
             node_id=self.name,
@@ -159,7 +159,7 @@ class Cluster:
 
 @contextlib.asynccontextmanager
 async def running(
-    directory: Path, calls_of: Callable[[Cluster, str], wire.Calls] | None = None
+    directory: Path, calls_of: Callable[[Cluster, str], wire.EngineRpc] | None = None
 ) -> AsyncIterator[Cluster]:
     cluster = Cluster(directory)
     for name in NODES:
@@ -314,12 +314,12 @@ async def test_starts_survive_links_that_break(tmp_path: Path) -> None:
 @pytest.mark.slow
 async def test_starts_survive_changes_of_leader_over_real_links(tmp_path: Path, what: str) -> None:
     meshes: dict[str, Mesh] = {}
-    real: list[Calls] = []
+    real: list[PeerRpc] = []
     for name in NODES:
         meshes[name] = Mesh(node_id=name, cluster_id="c", version="1", server_tls=None, client_tls=None)
 
-    def calls_of(cluster: Cluster, name: str) -> Calls:
-        real.append(Calls(meshes[name]))
+    def calls_of(cluster: Cluster, name: str) -> PeerRpc:
+        real.append(PeerRpc(meshes[name]))
         return real[-1]
 
     ports: dict[str, int] = {}
@@ -358,8 +358,10 @@ async def connect(meshes: dict[str, Mesh], ports: dict[str, int]) -> None:
         for other in meshes:
             if other != name:
                 mesh.set_address(other, f"127.0.0.1:{ports[other]}")
-                mesh.want(other, LinkClass.API)
-    await until(lambda: all(len(mesh.peers_up(LinkClass.API)) == len(NODES) - 1 for mesh in meshes.values()))
+                mesh.want(other, TrafficClass.API)
+    await until(
+        lambda: all(len(mesh.peers_up(TrafficClass.API)) == len(NODES) - 1 for mesh in meshes.values())
+    )
 
 
 async def test_a_client_follows_an_execution_across_leaders(tmp_path: Path) -> None:
@@ -370,4 +372,4 @@ async def test_a_client_follows_an_execution_across_leaders(tmp_path: Path) -> N
         await cluster.kill(await cluster.leader())
         seen = [event.seq async for event in engine.events(view.id)]
         assert seen == list(range(1, len(seen) + 1))
-        assert len(seen) == len(await engine.ask(GetHistory(view.id)))
+        assert len(seen) == len(await engine.call_leader(GetHistory(view.id)))

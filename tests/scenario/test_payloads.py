@@ -15,37 +15,37 @@ from node.cluster.payloads import wire
 from node.cluster.payloads.pool import PayloadPool
 from node.coordinator.run import commands as c
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.payloads import PayloadLimits
+from node.coordinator.state.resources.payloads import PayloadLimits
 from node.errors import NotFound, StorageFull, TooLarge, Unavailable
-from node.values.in_runner import RunnerPayloads
-from node.values.references import CHUNK_BYTES, Reference, find, manifest_of, object_path
+from node.language.messages import SegmentResult
+from node.values.references import CHUNK_BYTES, PayloadReference, find_references, manifest_of, object_path
+from node.values.runner_payloads import RunnerPayloads
 from node.worker.messages import TaskOutcome
 from tests.payload_rig import SETTINGS, PayloadNode, PayloadRig, three_voters, value
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow.messages import SegmentResult
 
 
-def has_chunks(node: PayloadNode, reference: Reference) -> bool:
+def has_chunks(node: PayloadNode, reference: PayloadReference) -> bool:
     assert node.coordinator is not None
     row = node.coordinator.payloads.rows.get(reference.hash)
     return row is not None and all(node.payloads.store.has(digest) for digest in row.manifest.chunks)
 
 
-def holds(node: PayloadNode, reference: Reference) -> bool:
+def holds(node: PayloadNode, reference: PayloadReference) -> bool:
     assert node.coordinator is not None
     row = node.coordinator.payloads.rows.get(reference.hash)
     return row is not None and row.stored and has_chunks(node, reference)
 
 
-async def on_all(rig: PayloadRig, reference: Reference) -> None:
+async def on_all(rig: PayloadRig, reference: PayloadReference) -> None:
     def all_hold() -> bool:
         return all(holds(node, reference) for node in rig.nodes.values())
 
     await until(all_hold)
 
 
-async def read(node: PayloadNode, reference: Reference) -> bytes:
+async def read(node: PayloadNode, reference: PayloadReference) -> bytes:
     return b"".join([chunk async for chunk in node.payloads.read(reference.hash, "default")])
 
 
@@ -203,7 +203,7 @@ async def test_a_result_that_waits_for_a_majority_outlives_every_sweep(
         (alone,) = rig.nodes.values()
         told: list[TaskOutcome] = []
         pool = PayloadPool(alone.payloads, told.extend)
-        result = RunnerPayloads(alone.directory / "payloads").cut(
+        result = RunnerPayloads(alone.directory / "payloads").offload(
             SegmentResult({0: value(1.5)}, (), None, {}), "default"
         )
         for path in alone.payloads.outbox.directory.iterdir():
@@ -216,7 +216,7 @@ async def test_a_result_that_waits_for_a_majority_outlives_every_sweep(
             await rig.start(node.name, voters=["n1", "n2", "n3"])
         await until(lambda: bool(told))
         assert told == [outcome]
-        (reference,) = find(result.outputs[0])
+        (reference,) = find_references(result.outputs[0])
         assert await read(alone, reference) == value(1.5)
 
 

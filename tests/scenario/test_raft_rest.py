@@ -58,7 +58,7 @@ def test_whatever_happens_ends_the_rest_before_a_follower_loses_patience(cause, 
     if cause == "entry":
         lab["a"].propose("x")
     elif cause == "stir":
-        lab["a"].core.stir()
+        lab["a"].core.record_activity()
     else:
         lab["a"].core.link_closed(lab.now, "c")
     lab["a"].pump()

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from node.cluster.autopilot import Action, Learn
+from node.cluster.membership.autopilot import Action, Learn
 from tests.regions_world import TWO_TWO_ONE, RaftWorld
 from tests.seeds import some
 

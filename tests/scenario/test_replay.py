@@ -13,22 +13,22 @@ from collections.abc import Iterator
 import pytest
 
 from examples.services import Services
-from node.bundles.bundle import Bundle
-from node.bundles.file import unpacked
-from node.bundles.making import with_stand_ins
-from node.bundles.reading import ReadingOfBundle
 from node.coordinator.state.state import decode_execution
-from node.replaying.change import Change
-from node.replaying.replay import replay
-from node.worker.user_steps import load_step_types
+from node.features.debugging.bundles.format.builder import redact_sources
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.bundles.format.file import unpack_bundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.replay import replay
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.steps.registry import LEVEL1
+from node.worker.python_steps.user_steps import load_step_types
 from tests.bundles_rig import payload_of
 from tests.embedded_node import embedded_node
 from tests.process.test_examples import EXAMPLES, NAMES, SIGNALS, start
 from tests.scenario.replay_worlds import CALLED, TYPES, Troubled, changed, cut_otherwise
-from workflow.definition import LoadError
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.registry import LEVEL1
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 MODULES = ["examples.thumbnails", "examples.digest"]
@@ -48,7 +48,7 @@ def services() -> Iterator[Services]:
 
 
 @pytest.fixture(scope="module")
-def examples(services: Services, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Bundle]:
+def examples(services: Services, tmp_path_factory: pytest.TempPathFactory) -> dict[str, DebugBundle]:
     folder = tmp_path_factory.mktemp("examples")
     (folder / "clients.json").write_text(services.clients())
     options = [
@@ -70,12 +70,12 @@ def examples(services: Services, tmp_path_factory: pytest.TempPathFactory) -> di
         client.dead_letters.redrive(client.dead_letters.list(workflow="webhooks")[0][0].id)
         for id in ids.values():
             assert client.wait(id, timeout_s=60).status == "completed"
-        return {name: unpacked(client.bundle(id, values=["*"])) for name, id in ids.items()}
+        return {name: unpack_bundle(client.bundle(id, values=["*"])) for name, id in ids.items()}
 
 
-def assert_replays_alike(reading: ReadingOfBundle, step_types, about: object) -> None:
+def assert_replays_alike(reading: BundleRecordingReader, step_types, about: object) -> None:
     bundle = reading.bundle
-    replayed = replay(reading, bundle.id, Change(), step_types=step_types)
+    replayed = replay(reading, bundle.id, ReplayChange(), step_types=step_types)
     verdict, sources = replayed.verdict, replayed.sources()
     assert (verdict.outcome, verdict.differences, verdict.why) == ("same", (), ""), about
     assert sources.keys() == bundle.sources.keys(), about
@@ -91,15 +91,15 @@ def assert_replays_alike(reading: ReadingOfBundle, step_types, about: object) ->
 def test_an_example_replays_to_the_same_journal_and_results_and_sends_nothing(examples, services, name):
     sent = len(services.calls)
     assert sent > 0
-    assert_replays_alike(ReadingOfBundle(examples[name]), load_step_types(MODULES), name)
+    assert_replays_alike(BundleRecordingReader(examples[name]), load_step_types(MODULES), name)
     assert len(services.calls) == sent
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_an_example_is_the_same_when_its_file_is_given_and_its_code_is_not(examples, name):
     bundle, written = examples[name], json.loads((EXAMPLES / f"{name}.json").read_text())
-    change = Change(workflow=json.dumps(written, indent=3).encode())
-    assert replay(ReadingOfBundle(bundle), bundle.id, change).verdict.outcome == "same"
+    change = ReplayChange(workflow=json.dumps(written, indent=3).encode())
+    assert replay(BundleRecordingReader(bundle), bundle.id, change).verdict.outcome == "same"
 
 
 def address_of(services: Services) -> str:
@@ -111,7 +111,7 @@ def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_sen
     sent, seen = len(services.calls), Counter()
     for seed in range(2000 if IS_SOAK else 500):
         bundle = Troubled(seed, seed // 10, address_of(services)).bundle()
-        reading, called = ReadingOfBundle(bundle), CALLED.total()
+        reading, called = BundleRecordingReader(bundle), CALLED.total()
         assert_replays_alike(reading, TYPES, seed)
         assert CALLED.total() == called
         events = reading.timeline(bundle.id).events
@@ -128,7 +128,7 @@ def test_500_simulated_executions_replay_to_the_same_journal_and_results_and_sen
 @pytest.mark.parametrize("seed", [213, 260])
 def test_a_child_that_its_parent_has_continued_replays_alike(seed):
     bundle = Troubled(seed, seed // 10, "http://shop.example").bundle()
-    reading = ReadingOfBundle(bundle)
+    reading = BundleRecordingReader(bundle)
     events = [event for id in bundle.sources for event in reading.timeline(id).events]
     assert any(event.type == "execution_retried" and "parent" in event.detail for event in events)
     assert_replays_alike(reading, TYPES, seed)
@@ -140,23 +140,23 @@ def test_other_cuts_and_stand_ins_are_no_difference_and_what_is_called_the_same_
         rng, is_calm = random.Random(seed), seed % 2 == 0
         run = Troubled(seed, seed // 3, address, is_calm=is_calm)
         bundle = run.bundle()
-        reading = ReadingOfBundle(bundle)
+        reading = BundleRecordingReader(bundle)
 
-        change = Change(workflow=payload_of(cut_otherwise(run.workflow, rng)))
+        change = ReplayChange(workflow=payload_of(cut_otherwise(run.workflow, rng)))
         assert replay(reading, bundle.id, change, step_types=TYPES).verdict.outcome == "same", seed
 
-        hidden = ReadingOfBundle(bundle, with_stand_ins(bundle.sources, bundle.id, [], key=bytes(32)))
-        verdict = replay(hidden, bundle.id, Change(), step_types=TYPES, stand_ins=True).verdict
+        hidden = BundleRecordingReader(bundle, redact_sources(bundle.sources, bundle.id, [], key=bytes(32)))
+        verdict = replay(hidden, bundle.id, ReplayChange(), step_types=TYPES, has_placeholders=True).verdict
         assert verdict.outcome in ("same", "stand_ins_decide"), (seed, verdict)
 
         other = changed(run.workflow, rng)
-        replayed = replay(reading, bundle.id, Change(workflow=payload_of(other)), step_types=TYPES)
+        replayed = replay(reading, bundle.id, ReplayChange(workflow=payload_of(other)), step_types=TYPES)
         outcomes[replayed.verdict.outcome] += 1
         if replayed.verdict.outcome == "not_replayed":
             with pytest.raises(LoadError) as refused:
                 compile_plan(load(payload_of(other), registry={**LEVEL1, **TYPES}, for_others=True))
             assert refused.value.text in replayed.verdict.why, seed
-        own = ReadingOfBundle(bundle, replayed.sources())
+        own = BundleRecordingReader(bundle, replayed.sources())
         assert all(own.timeline(id).last == len(own.timeline(id).events) for id in own.sources), seed
         if is_calm and replayed.verdict.outcome == "same":
             really = Troubled(seed, seed // 3, address, is_calm=True, workflow=other)

@@ -7,12 +7,12 @@ from functools import cache
 
 import pytest
 
-from node.bundles.reading import ReadingOfBundle
-from node.replaying.change import Change
-from node.replaying.replay import replay
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.replay import replay
+from node.language.analysis.renamer import with_steps_renamed
+from node.language.steps.base import HttpResponse
 from tests.bundles_rig import Run, payload_of, step_types_of
-from workflow.renaming import renamed
-from workflow.steps.base import HttpResponse
 
 SHOP = "https://shop.example"
 STEPS = {
@@ -113,10 +113,10 @@ def recorded():
 
 def verdict_of(changed=None, *, child=None, step_types=TYPES):
     bundle = recorded()
-    change = Change(
+    change = ReplayChange(
         workflow=changed and payload_of(changed), children={"ship": payload_of(child)} if child else {}
     )
-    return replay(ReadingOfBundle(bundle), bundle.id, change, step_types=step_types).verdict
+    return replay(BundleRecordingReader(bundle), bundle.id, change, step_types=step_types).verdict
 
 
 def body(**fields):
@@ -238,7 +238,7 @@ def test_a_change_is_told_at_the_step_where_it_begins(name):
 def test_it_is_told_there_when_all_steps_are_renamed_beside_it(name):
     changed, (kind, step, field) = PLANTED[name]
     ids = [node["id"] for node in changed["nodes"]]
-    verdict = verdict_of(renamed(changed, {id: f"{id}-2" for id in ids}).workflow)
+    verdict = verdict_of(with_steps_renamed(changed, {id: f"{id}-2" for id in ids}).workflow)
     assert_begins(verdict, kind, f"{step}-2" if step in ids else step, field)
 
 
@@ -252,7 +252,9 @@ def test_a_change_in_a_child_is_told_at_the_step_of_the_child():
 
 def shuffled_ids():
     ids = list(STEPS)
-    return renamed(order(), dict(zip(ids, random.Random(1).sample(ids, len(ids)), strict=True))).workflow
+    return with_steps_renamed(
+        order(), dict(zip(ids, random.Random(1).sample(ids, len(ids)), strict=True))
+    ).workflow
 
 
 def moved():
@@ -271,9 +273,9 @@ def with_policy():
 
 HARMLESS = {
     "nothing": order(),
-    "one step is renamed": renamed(order(), {"charge": "take-money"}).workflow,
-    "all are renamed": renamed(order(), {id: f"my {id}" for id in STEPS}).workflow,
-    "two are swapped": renamed(order(), {"risk": "coupon", "coupon": "risk"}).workflow,
+    "one step is renamed": with_steps_renamed(order(), {"charge": "take-money"}).workflow,
+    "all are renamed": with_steps_renamed(order(), {id: f"my {id}" for id in STEPS}).workflow,
+    "two are swapped": with_steps_renamed(order(), {"risk": "coupon", "coupon": "risk"}).workflow,
     "all ids are shuffled": shuffled_ids(),
     "steps are moved and labelled": moved(),
     "the file is reformatted": json.dumps(order(), indent=4, sort_keys=True).encode(),

@@ -13,34 +13,34 @@ from contextlib import suppress
 import pytest
 from msgspec.structs import replace
 
-from node.bundles.making import with_stand_ins
-from node.bundles.reading import ReadingOfBundle
-from node.coordinator.replay.source import moves_of
+from node.coordinator.replay.source import decode_moves
 from node.coordinator.run import commands as c
-from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import decode_control, decode_execution, encode_execution
 from node.errors import RequestInvalid, TooLarge
-from node.replaying import editions, scene
-from node.replaying.change import Answer, Change, Override
-from node.replaying.findings import OF_THE_END, differences_max
-from node.replaying.replay import replay
+from node.features.debugging.bundles.format.builder import redact_sources
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay import context, definitions
+from node.features.debugging.replay.change import MockResponse, ReplayChange, ValueOverride
+from node.features.debugging.replay.findings import DIFFERENT_END_TEXT, differences_max
+from node.features.debugging.replay.replay import replay
+from node.language import codec
+from node.language.messages import SegmentResult, StepError
+from node.language.steps.base import HttpResponse, Settings
+from node.language.values import to_json
 from tests.bundles_rig import ID, Run, bundle_of, encoded, payload_of, step_types_of
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
 from tests.features.forks.world import calc, flow, post, step, with_step
 from tests.transcripts import transcribed
 from thaiyyal import StepFailed
-from workflow import codec
-from workflow.messages import SegmentResult, StepError
-from workflow.steps.base import HttpResponse, Settings
-from workflow.values import to_json
 
 BUSY = HttpResponse(503, {}, b"")
 
 
 def again(bundle, workflow=None, *, step_types=None, stand_ins=False, **change):
-    change = Change(workflow=workflow and payload_of(workflow), **change)
-    reading = ReadingOfBundle(bundle)
-    return replay(reading, bundle.id, change, step_types=step_types or {}, stand_ins=stand_ins)
+    change = ReplayChange(workflow=workflow and payload_of(workflow), **change)
+    reading = BundleRecordingReader(bundle)
+    return replay(reading, bundle.id, change, step_types=step_types or {}, has_placeholders=stand_ins)
 
 
 def told(replayed):
@@ -90,7 +90,7 @@ def test_a_branch_that_asks_otherwise_ends_and_the_others_go_on():
 
 
 def test_an_answer_that_somebody_gives_lets_the_branch_go_on_and_replaces_no_recorded_one():
-    given = (Answer("left", encoded({"ok": 7})), Answer("right", encoded({"ok": 8})))
+    given = (MockResponse("left", encoded({"ok": 7})), MockResponse("right", encoded({"ok": 8})))
     replayed = again(
         bundle_of(FORKED, {"n": 1}, http=answers()), with_step(FORKED, post("left", "x")), answers=given
     )
@@ -102,7 +102,7 @@ def test_the_steps_before_one_that_ends_its_branch_are_in_the_recording_of_the_r
     workflow = flow([calc("a", "1"), post("p"), calc("b", "2"), post("q")], "a>p", "b>q")
     changed = with_step(with_step(workflow, calc("a", "3")), calc("b", "4"))
     bundle = bundle_of(workflow)
-    events = ReadingOfBundle(bundle, again(bundle, changed).sources()).timeline(ID).events
+    events = BundleRecordingReader(bundle, again(bundle, changed).sources()).timeline(ID).events
     ends = {each.step: each.type for each in events if each.type in ("step_completed", "step_failed")}
     assert ends == {"a": "step_completed", "b": "step_completed", "p": "step_failed", "q": "step_failed"}
 
@@ -124,7 +124,7 @@ def test_a_step_that_is_renamed_and_moved_is_found_by_its_question():
     )
     verdict = again(bundle_of(workflow), changed).verdict
     assert verdict.renamed == {"old": "new"}
-    assert [each.text for each in verdict.differences] in ([], [OF_THE_END])
+    assert [each.text for each in verdict.differences] in ([], [DIFFERENT_END_TEXT])
 
 
 # --- tries and time
@@ -183,7 +183,9 @@ def test_the_clock_shows_the_moment_that_the_step_had_and_is_no_difference():
     bundle = bundle_of(workflow, takes_s=lambda step, path: 0.7)
     assert told(again(bundle)) == []
     assert told(again(bundle, with_step(workflow, calc("t", "( now() )")))) == []
-    replayed = again(bundle, with_step(workflow, calc("t", '"" + now()')), answers=(Answer("p", encoded(1)),))
+    replayed = again(
+        bundle, with_step(workflow, calc("t", '"" + now()')), answers=(MockResponse("p", encoded(1)),)
+    )
     assert "2027-01-15T09:00:0" in results(replayed)["t"]
 
 
@@ -218,7 +220,7 @@ def test_what_an_operator_did_is_done_when_the_step_gets_there():
     workflow = flow(
         [step("d", "delay", duration="1s"), post("p", "1", policy={"on_exhausted": "dead_letter"})]
     )
-    script = [(60, lambda run: run.do(c.ResolveLetter(run.letters()[0], encoded("by hand"))))]
+    script = [(60, lambda run: run.do(c.ResolveDeadLetterCommand(run.letters()[0], encoded("by hand"))))]
     bundle = bundle_of(workflow, http=answers(BUSY), script=script)
     replayed = again(bundle, with_step(workflow, step("d", "delay", duration="1h")))
     assert (told(replayed), results(replayed)["p"]) == ([("asks_otherwise", "d")], "by hand")
@@ -367,14 +369,14 @@ BRANCHED = flow(
 
 def test_on_stand_ins_the_record_is_followed_and_it_is_told_where_they_would_decide():
     bundle = bundle_of(BRANCHED, {"plan": "gold", "n": 41})
-    hidden = replace(bundle, sources=with_stand_ins(bundle.sources, ID, [], key=bytes(32)))
+    hidden = replace(bundle, sources=redact_sources(bundle.sources, ID, [], key=bytes(32)))
     changed = with_step(BRANCHED, step("c", "condition", condition='inputs.plan == "gold"'))
     assert again(hidden, changed, stand_ins=True).verdict.outcome == "stand_ins_decide"
     bundle = bundle_of(
         with_step(BRANCHED, step("c", "condition", condition="inputs.n - 1 == 4710")), {"n": 4711}
     )
     replayed = again(
-        replace(bundle, sources=with_stand_ins(bundle.sources, ID, [], key=bytes(32))), stand_ins=True
+        replace(bundle, sources=redact_sources(bundle.sources, ID, [], key=bytes(32))), stand_ins=True
     )
     assert (told(replayed), "yes" in results(replayed)) == ([("stand_ins_decide", "c")], True)
 
@@ -414,7 +416,7 @@ LOOPED = flow(
 )
 def test_a_value_that_is_changed_in_a_debugger_holds_from_there_on(step, path, what, name, expected):
     replayed = again(
-        bundle_of(LOOPED, {"n": 0}), overrides=(Override(ID, step, path, what, name, encoded(5)),)
+        bundle_of(LOOPED, {"n": 0}), overrides=(ValueOverride(ID, step, path, what, name, encoded(5)),)
     )
     assert (results(replayed)["z"], told(replayed)[0][:2]) == (expected, ("other_result", "x"))
 
@@ -452,7 +454,7 @@ def test_a_recording_that_is_missing_or_cut_says_so():
     bundle = bundle_of(RETRIED, http=answers(BUSY, BUSY))
     source = bundle.sources[ID]
     for count, why in ((0, transcribed()), (2, transcribed("execution_bytes_max"))):
-        parts = parts_of([(1, at, move) for at, move in enumerate(moves_of(source.parts, count))])
+        parts = parts_of([(1, at, move) for at, move in enumerate(decode_moves(source.parts, count))])
         verdict = again(replace(bundle, sources={ID: replace(source, parts=parts)})).verdict
         assert (verdict.outcome, verdict.why) == ("not_recorded", why)
 
@@ -470,8 +472,8 @@ def test_a_loop_without_end_and_values_that_grow_are_ended_by_a_bound(monkeypatc
         loop = step("w", "while_loop", condition=condition, max_iterations=10**6)
         return flow([calc("a", '"ab"'), loop, calc("b", body)], "a>w.body>b")
 
-    monkeypatch.setattr(scene, "tasks_beyond_max", 600)
-    monkeypatch.setattr(scene, "bytes_beyond_max", 100_000)
+    monkeypatch.setattr(context, "tasks_beyond_max", 600)
+    monkeypatch.setattr(context, "bytes_beyond_max", 100_000)
     verdict = again(bundle_of(looping("index < 1", "input")), looping("true", body)).verdict
     assert (verdict.outcome, limit in verdict.why) == ("not_replayed", True)
     assert (
@@ -481,13 +483,13 @@ def test_a_loop_without_end_and_values_that_grow_are_ended_by_a_bound(monkeypatc
 
 def test_nothing_of_an_execution_stays_and_only_so_many_definitions():
     bundle = bundle_of(RETRIED, http=answers())
-    reading = ReadingOfBundle(bundle)
+    reading = BundleRecordingReader(bundle)
     kept = weakref.ref(reading.timeline(ID))
-    for number in range(editions.editions_max + 3):
-        replay(reading, ID, Change(workflow=payload_of(with_step(RETRIED, calc("end", str(number))))))
+    for number in range(definitions.editions_max + 3):
+        replay(reading, ID, ReplayChange(workflow=payload_of(with_step(RETRIED, calc("end", str(number))))))
     del reading
     gc.collect()
-    assert (kept(), len(editions._editions)) == (None, editions.editions_max)
+    assert (kept(), len(definitions._definitions)) == (None, definitions.editions_max)
 
 
 @pytest.mark.parametrize("policy", [{"concurrency": {"max": 1}}, {"rate": {"per_second": 0.1}}])
@@ -495,6 +497,6 @@ def test_a_retry_that_waits_for_a_limit_of_its_workflow_replays_alike(policy):
     responses = iter([BUSY, {"paid": True}])
     workflow = flow([post("pay")]) | {"policy": policy}
     bundle = Run(workflow, http=lambda _: next(responses), script=[(1, Run.retry)]).bundle()
-    replayed = replay(ReadingOfBundle(bundle), ID, Change())
+    replayed = replay(BundleRecordingReader(bundle), ID, ReplayChange())
     again, then = (decode_execution(each[ID].record) for each in (replayed.sources(), bundle.sources))
     assert (replayed.verdict.outcome, again.status, again.journal) == ("same", "completed", then.journal)

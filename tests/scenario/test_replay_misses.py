@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.state import decode_execution, encode_execution
+from node.language.steps.base import HttpFailed
 from tests.bundles_rig import ID, bundle_of, encoded, step_types_of
 from tests.features.forks.world import calc, flow, post, step, with_step
 from tests.scenario.test_replay_course import again, fields, told, with_policy, work
-from workflow.steps.base import HttpFailed
 
 
 def slow(key, result):

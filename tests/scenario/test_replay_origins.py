@@ -6,8 +6,8 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.state import decode_execution
-from node.replaying.change import Change
-from node.replaying.replay import replay
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.replay import replay
 from tests.bundles_rig import payload_of
 from tests.features.breakpoints import holding
 from tests.features.breakpoints.holding import Holding
@@ -15,7 +15,7 @@ from tests.features.forks.world import World, calc, flow, post, step, with_step
 
 
 def again(reading, id, workflow=None):
-    return replay(reading, id, Change(workflow=workflow and payload_of(workflow)))
+    return replay(reading, id, ReplayChange(workflow=workflow and payload_of(workflow)))
 
 
 def told(replayed):

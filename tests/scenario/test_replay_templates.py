@@ -12,20 +12,20 @@ from dataclasses import replace
 
 import pytest
 
-from node.bundles.reading import ReadingOfBundle
-from node.replaying.change import Change
-from node.replaying.replay import replay
-from node.values.signal_links import Bound, links_of
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.replay import replay
+from node.features.editor.test_runs.planning.samples import read_sample
+from node.language.analysis.renamer import with_steps_renamed
+from node.language.errors import StepFailed
+from node.language.mocks.sample_steps import ATTEMPTS, EACH, ERROR, TIMEOUT, VALUE, has_key, without_reminders
+from node.language.policies.node_labels import placeholder_step_type, python_name
+from node.language.v2.link_targets import LinkedApprovals
+from node.language.v2.step_types import SHAPES
+from node.language.values import to_json
+from node.values.signed_links import LinkClaims, link_signer_for
 from tests.built_in import NAMES, built_in
 from tests.bundles_rig import ID, Run, payload_of
-from workflow.errors import StepFailed
-from workflow.level2.links import LinkedQuestions
-from workflow.level2.types import SHAPES
-from workflow.node_labels import python_name, stand_in
-from workflow.renaming import renamed
-from workflow.trials.sampled import ATTEMPTS, EACH, ERROR, TIMEOUT, VALUE, answer_of, has
-from workflow.trials.samples import read_sample
-from workflow.values import to_json
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 CASES = [
@@ -42,7 +42,7 @@ class OnSample(Run):
         named = {
             node["data"]["step"] if node["type"] == "task" else node["type"] for node in workflow["nodes"]
         }
-        own = {name: stand_in(name, "write") for name in named - SHAPES.keys()}
+        own = {name: placeholder_step_type(name, "write") for name in named - SHAPES.keys()}
         super().__init__(workflow, to_json(sample.inputs), step_types=own, link=self._link, until_s=1e8)
 
     def put(self, workflow):
@@ -64,38 +64,42 @@ class OnSample(Run):
     def _entry(self, step, task):
         entry = self.sample.results.get(step, {ERROR: {}})
         for number in task.path if step in self.sample.results else ():
-            entry = entry[EACH] if has(entry, EACH) else entry[min(number, len(entry) - 1)]
-        return entry[ATTEMPTS][min(task.attempt, len(entry[ATTEMPTS])) - 1] if has(entry, ATTEMPTS) else entry
+            entry = entry[EACH] if has_key(entry, EACH) else entry[min(number, len(entry) - 1)]
+        return (
+            entry[ATTEMPTS][min(task.attempt, len(entry[ATTEMPTS])) - 1]
+            if has_key(entry, ATTEMPTS)
+            else entry
+        )
 
     def _answer(self, step, inputs, state, services):
         self.asked.append(step.id)
         entry = self._entry(step.id, task_now.get())
-        if has(entry, ERROR) or has(entry, TIMEOUT):
+        if has_key(entry, ERROR) or has_key(entry, TIMEOUT):
             error = entry.get(ERROR, {"code": "timeout"})
             raise StepFailed(error.get("message") or "it fails", code=error.get("code") or "failed")
-        return entry[VALUE] if has(entry, VALUE) else entry
+        return entry[VALUE] if has_key(entry, VALUE) else entry
 
     def take(self, task, result):
         super().take(task, result)
         if result.wait is not None and result.wait.kind == "signal":
             entry = self._entry(self._plans[task.plan_hash].steps[result.wait.step].id, task)
-            if not has(entry, TIMEOUT) and not has(entry, ERROR):
-                value = to_json(answer_of(entry[VALUE] if has(entry, VALUE) else entry))
+            if not has_key(entry, TIMEOUT) and not has_key(entry, ERROR):
+                value = to_json(without_reminders(entry[VALUE] if has_key(entry, VALUE) else entry))
                 self.at(self.now + 60, lambda: self.x.status or self.signal(result.wait.name, value))
 
     def _link(self, name, to=""):
-        task, links = task_now.get(), links_of(b"k" * 32, "https://flows.example", ID)
+        task, links = task_now.get(), link_signer_for(b"k" * 32, "https://flows.example", ID)
         plan = self._plans[task.plan_hash]
-        questions = LinkedQuestions(plan)
+        questions = LinkedApprovals(plan)
         if (question := questions.by_name.get(name)) is None:
-            return links.address(name, Bound(to))
+            return links.url(name, LinkClaims(to))
         depth = questions.depth(question, plan.segments[task.segment].steps[0])
-        return links.address(question.id, Bound(to, task.path[:depth]))
+        return links.url(question.id, LinkClaims(to, task.path[:depth]))
 
 
 def verdict_of(bundle, workflow=None):
-    change = Change(workflow=workflow and payload_of(workflow))
-    return replay(ReadingOfBundle(bundle), bundle.id, change).verdict
+    change = ReplayChange(workflow=workflow and payload_of(workflow))
+    return replay(BundleRecordingReader(bundle), bundle.id, change).verdict
 
 
 def with_other_ids(workflow, rng):
@@ -103,7 +107,7 @@ def with_other_ids(workflow, rng):
     if re.search(r"\.failed_step|error\??\.(step|place)", json.dumps(workflow)):
         return workflow
     ids = [node["id"] for node in workflow["nodes"] if node["type"] != "approval"]
-    changed, left = renamed(workflow, dict(zip(ids, rng.sample(ids, len(ids)), strict=True)))
+    changed, left = with_steps_renamed(workflow, dict(zip(ids, rng.sample(ids, len(ids)), strict=True)))
     assert not left
     return changed
 

@@ -14,19 +14,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.cluster import following, rotating, signing
-from node.cluster.asking import Asker
-from node.cluster.following import TrustFollower
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.rotating import Rotating
-from node.cluster.signing import Signing
-from node.cluster.trust_wire import Trusted, encode
-from node.coordinator.state.members import Member, Membership, MembersLimits
-from node.coordinator.state.trust import Trust
+from node.cluster.pki import certificate_signer, rotation_controller, trust_follower
+from node.cluster.pki.certificate_signer import CertificateSigner
+from node.cluster.pki.rotation_controller import RotationController
+from node.cluster.pki.trust_follower import TrustFollower
+from node.cluster.pki.trust_wire import TrustBundle, encode
+from node.cluster.rpc.leader_client import LeaderClient
+from node.coordinator.state.cluster.members import ClusterMember, MembershipTables, MembersLimits
+from node.coordinator.state.cluster.trust import Trust
 from node.errors import Conflict, Unavailable
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity, store_identity
-from node.identity.keeper import IdentityKeeper
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity, store_identity
+from node.identity.manager import IdentityManager
 from tests.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.waiting import until
@@ -39,7 +39,7 @@ class Log:
 
     def __init__(self, links: Links) -> None:
         self.links = links
-        self.membership = Membership()
+        self.membership = MembershipTables()
         self.nodes: dict[str, Node] = {}
         self.leader = ""
 
@@ -53,7 +53,7 @@ class Log:
         for node in self.nodes.values():
             node.rotating.changed()
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[ClusterMember]:
         up = self.links.dead
         return [replace(member, up=member.id not in up) for member in self.membership.members.values()]
 
@@ -71,13 +71,13 @@ class Log:
 class Node:
     """The trust of one node, running."""
 
-    def __init__(self, log: Log, directory: Path, identity: Identity) -> None:
+    def __init__(self, log: Log, directory: Path, identity: NodeIdentity) -> None:
         self.name = identity.node_id
         self.watch = LeaderWatch()
-        self.keeper = IdentityKeeper(directory, identity)
+        self.keeper = IdentityManager(directory, identity)
         self.removed: set[str] = set()
         calls = MemoryCalls(log.links, self.name)
-        self.signing = Signing(
+        self.signing = CertificateSigner(
             keeper=self.keeper,
             calls=calls,
             watch=self.watch,
@@ -85,8 +85,8 @@ class Node:
             voters=lambda: frozenset(log.nodes),
             trust=log.trust,
         )
-        self.rotating = Rotating(
-            keeper=self.keeper,
+        self.rotating = RotationController(
+            identity_manager=self.keeper,
             signing=self.signing,
             calls=calls,
             coordinator=log,
@@ -96,9 +96,9 @@ class Node:
         )
         loop = asyncio.get_running_loop()
         self.follower = TrustFollower(
-            keeper=self.keeper,
+            identity_manager=self.keeper,
             watch=self.watch,
-            asker=Asker(calls, self.watch, clock=loop.time, rng=random.Random(1)),
+            leader_client=LeaderClient(calls, self.watch, clock=loop.time, rng=random.Random(1)),
             ask=self._ask,
             addresses=lambda: [name for name in log.nodes if name != self.name],
             signing=self.signing,
@@ -113,7 +113,7 @@ class Node:
         if {address, self.name} & self._log.links.dead:
             raise Unavailable("nobody is there")
         told = self._log.nodes[address].keeper.identity
-        return encode(Trusted(revision=0, authorities=[told.ca_cert], gossip_keys=list(told.gossip_keys)))
+        return encode(TrustBundle(revision=0, authorities=[told.ca_cert], gossip_keys=list(told.gossip_keys)))
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -132,11 +132,11 @@ class Node:
 async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Log]:
     """Three voters, a, b and c, of which a leads."""
     for module, name in (
-        (signing, "_LOOK_S"), (rotating, "LOOK_S"), (rotating, "KEY_PATIENCE_S"), (following, "PAUSE_S"),
-        (following, "HOLD_S"), (following, "PATIENCE_S"),
+        (certificate_signer, "_LOOK_S"), (rotation_controller, "LOOK_S"), (rotation_controller, "KEY_PATIENCE_S"), (trust_follower, "PAUSE_S"),
+        (trust_follower, "HOLD_S"), (trust_follower, "PATIENCE_S"),
     ):  # fmt: skip
         monkeypatch.setattr(module, name, 0.05)
-    founder = found_cluster(tmp_path / "a", node_id="a")
+    founder = bootstrap_cluster(tmp_path / "a", node_id="a")
     key = load_ca_key(tmp_path / "a")
     assert key is not None
     log = Log(Links())
@@ -145,12 +145,16 @@ async def log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
             identity = founder
             if name != "a":
                 own, csr = make_key_and_csr(name)
-                certificate = Authority.from_pem(founder.ca_cert, key).sign(csr, name, role="voter")
-                identity = Identity(
+                certificate = CertificateAuthority.from_pem(founder.ca_cert, key).sign(
+                    csr, name, role="voter"
+                )
+                identity = NodeIdentity(
                     name, founder.cluster_id, founder.ca_cert, certificate, own, founder.gossip_keys
                 )
                 store_identity(tmp_path / name, identity)
-            log.membership.members[name] = Member(name, f"{name}:1", "", "voter", "1", 1, None, {}, up=True)
+            log.membership.members[name] = ClusterMember(
+                name, f"{name}:1", "", "voter", "1", 1, None, {}, up=True
+            )
             log.nodes[name] = Node(log, tmp_path / name, identity)
         log.lead("a")
         for node in log.nodes.values():

@@ -9,15 +9,12 @@ from datetime import datetime
 import pytest
 
 from benchmarks.history import versions
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.feature_levels import LEVEL
 from tests import forks
 from tests.node_process import PatchedNode
 from tests.planted import serving
 from tests.releases_rig import giving
-from tests.stored_data import (
-    checks,
-    samples,
-)
+from tests.stored_data import checks, samples
 from tests.stored_data.contents import CONTENTS, level_of
 from tests.waiting import DEADLINE_S, eventually
 

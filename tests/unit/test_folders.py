@@ -11,7 +11,7 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = sorted(
     path.parent.relative_to(ROOT)
-    for package in ("cli", "node", "raft", "gossip", "workflow", "thaiyyal")
+    for package in ("cli", "node", "raft", "gossip", "thaiyyal")
     for path in (ROOT / package).rglob("__init__.py")
 )
 

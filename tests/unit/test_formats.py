@@ -21,24 +21,24 @@ import pytest
 import gossip
 import node
 import raft
-import workflow
-from gossip.errors import Malformed
+from gossip.errors import MalformedGossipMessage
 from gossip.messages import decode_datagram, decode_stream
-from node.bundles.file import unpacked
-from node.bundles.reading import ReadingOfBundle
 from node.coordinator.run import commands
-from node.coordinator.run.moves import About
-from node.coordinator.state.recordings import Rules
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.state.executions.recordings import RecordedRules
 from node.features import schema
-from node.links.calls import Calls
-from node.links.settings import LinkClass, LinkSettings
-from node.replaying.change import Change
-from node.replaying.replay import replay
-from node.worker.session import Heartbeat, TaskMessage, TaskPort, encode
-from raft.messages import TimeoutNow, decode_known
+from node.features.debugging.bundles.format.file import unpack_bundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.replay import replay
+from node.language import codec
+from node.peers.rpc import PeerRpc
+from node.peers.settings import PeerSettings, TrafficClass
+from node.worker.task_protocol import Heartbeat, TaskMessage, TaskPort, encode
+from raft.messages import TimeoutNow, decode_known_messages
 from tests import bundle_formats, formats
+from tests.format_names import recorded_name
 from tests.formats import FAMILIES, kinds, read, told
-from workflow import codec
 
 WRITTEN = [(family, name) for family in FAMILIES for name in read(family)]
 FUTURE = {"from": ["the", "future"]}
@@ -77,7 +77,7 @@ def test_everything_that_is_sent_or_stored_is_written_down():
 
 def test_no_array_is_sent_or_stored_unseen():
     """An array's fields have no names: their order is the format."""
-    for package in (gossip, node, raft, workflow):
+    for package in (gossip, node, raft):
         for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
             importlib.import_module(module.name)
     seen = {f"{kind.__module__}.{kind.__name__}" for kind in formats.reached()} | formats.ELSEWHERE
@@ -85,8 +85,8 @@ def test_no_array_is_sent_or_stored_unseen():
         f"{kind.__module__}.{kind.__name__}"
         for kind in structs()
         if kind.__struct_config__.array_like
-        and kind.__module__.partition(".")[0] in ("gossip", "node", "raft", "workflow")
-        and kind.__module__ not in ("node.worker.messages", "node.graphql.messages")
+        and kind.__module__.partition(".")[0] in ("gossip", "node", "raft")
+        and kind.__module__ not in ("node.worker.messages", "node.features.graphql.resolver.messages")
         and kind.__module__ in sys.modules  # else it was of another test
     }
     missed = sorted(unseen - seen)
@@ -103,7 +103,7 @@ def structs(of: type = msgspec.Struct) -> Iterator[type[msgspec.Struct]]:
 def test_bytes_of_every_version_are_read(family: str, name: str):
     data, then, reader = golden(family, name)
     found = msgspec.msgpack.decode(data, type=reader)
-    assert formats.name_of(type(found)) == name, "the tag stands for another kind now"
+    assert recorded_name(type(found)) == name, "the tag stands for another kind now"
     assert_still_said(told(found), then, name)
 
 
@@ -154,11 +154,11 @@ def test_a_file_of_every_version_is_read(tmp_path: Path, name: str):
 
 def test_what_a_recording_says_by_a_number_or_by_silence_keeps_its_meaning():
     """No sample has these: rules leave their defaults out, and `Taken.about` is a plain number."""
-    rules = msgspec.msgpack.decode(msgspec.msgpack.encode([15]), type=Rules)
+    rules = msgspec.msgpack.decode(msgspec.msgpack.encode([15]), type=RecordedRules)
     then = (15, 200_000, 3, 100, 1_000_000, 28 << 20, 10_000, 8 << 20, 30 * 86_400)
     assert msgspec.structs.astuple(rules)[: len(then)] == then
     names = "CHANCE SLOT RATE WINDOW BREAKER LETTER HOLD KEYED CHILD CHILD_END PROBLEM NODE_KIND"
-    assert [About[name] for name in names.split()] == list(range(1, 13))
+    assert [LookupKind[name] for name in names.split()] == list(range(1, 13))
 
 
 def test_the_names_and_defaults_in_bundles_keep_their_meaning():
@@ -170,8 +170,8 @@ def test_the_names_and_defaults_in_bundles_keep_their_meaning():
 @pytest.mark.parametrize("file", sorted(formats.DIRECTORY.glob("*.tnx")), ids=lambda file: file.name)
 def test_a_bundle_of_every_version_is_opened_shown_and_replayed(file: Path):
     """A node has made each. The JSON beside it has its executions' results, as `repr` gives them."""
-    bundle = unpacked(file.read_bytes())
-    reading, found = ReadingOfBundle(bundle), {}
+    bundle = unpack_bundle(file.read_bytes())
+    reading, found = BundleRecordingReader(bundle), {}
     for id in bundle.sources:
         timeline = reading.timeline(id)
         assert (timeline.exact_until, timeline.last) == (None, len(timeline.events))
@@ -181,8 +181,8 @@ def test_a_bundle_of_every_version_is_opened_shown_and_replayed(file: Path):
         ]
         found[id] = {"events": timeline.last, "results": results}
     assert (found, bundle.edited) == (json.loads(file.with_suffix(".json").read_text()), ())
-    if not bundle.has_stand_ins:
-        assert replay(reading, bundle.id, Change()).verdict.outcome == "same"
+    if not bundle.has_placeholders:
+        assert replay(reading, bundle.id, ReplayChange()).verdict.outcome == "same"
 
 
 # ---- kinds that this version does not know
@@ -192,14 +192,14 @@ UNKNOWN = msgspec.msgpack.encode([99, "from the future"])
 
 def test_an_unknown_message_of_the_log_is_counted_and_the_others_of_its_frame_are_read():
     frame = msgspec.msgpack.encode([[99, "from the future"], [12, 5]])
-    assert decode_known(frame) == ([TimeoutNow(5)], 1)
+    assert decode_known_messages(frame) == ([TimeoutNow(5)], 1)
 
 
 def test_an_unknown_message_of_gossip_is_counted_and_the_others_of_its_datagram_are_read():
     known = msgspec.msgpack.decode(golden("gossip", "Ping")[0])
     messages, unknown = decode_datagram(msgspec.msgpack.encode([[99, "x"], known]))
     assert (len(messages), unknown) == (1, 1)
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedGossipMessage):
         decode_stream(UNKNOWN)  # a question that cannot be answered: the asker hears so
 
 
@@ -207,13 +207,13 @@ class Wire:
     """The one thing that both readers below need of a mesh."""
 
     def __init__(self) -> None:
-        self.settings = LinkSettings()
+        self.settings = PeerSettings()
         self.node_id = "n1"
         self.on_frames: Any = None
         self.heard: list[TaskMessage] = []
 
     def handle(self, *args: Any, on_frames: Any, **others: Any) -> None:
-        assert args in ((), (LinkClass.API,))
+        assert args in ((), (TrafficClass.API,))
         self.on_frames = on_frames
 
     def role_of(self, *peer: Any) -> None:
@@ -234,7 +234,7 @@ def test_an_unknown_message_between_leader_and_worker_is_counted_and_the_next_is
 
 async def test_an_unknown_message_of_calls_is_counted():
     wire = Wire()
-    calls = Calls(wire)  # type: ignore[arg-type]
+    calls = PeerRpc(wire)  # type: ignore[arg-type]
     wire.on_frames("n2", [UNKNOWN])
     assert calls.stats().garbage == 1
     await calls.close()

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
-PACKAGES: Final = ("cli", "node", "raft", "gossip", "workflow", "thaiyyal")
+PACKAGES: Final = ("cli", "node", "raft", "gossip", "thaiyyal")
 
 
 @cache
@@ -33,7 +33,7 @@ def having(texts: dict[str, str], *words: str) -> set[str]:
 
 
 def test_no_text_is_run_as_code_but_the_type_hints_of_loaded_steps() -> None:
-    assert having(python(), "eval(", "exec(") == {"thaiyyal/contract/hints.py"}
+    assert having(python(), "eval(", "exec(") == {"thaiyyal/contract/type_hints.py"}
     assert having(console(), "eval(", "new Function(") == set()
 
 
@@ -44,7 +44,7 @@ def test_nothing_is_read_in_a_format_that_makes_objects_of_any_class() -> None:
 
 def test_a_shell_gets_the_operators_own_command_and_nothing_else() -> None:
     shells = ("shell=True", "create_subprocess_shell", "os.system(", "os.popen(")
-    assert having(python(), *shells) == {"cli/fleets.py"}
+    assert having(python(), *shells) == {"cli/queues/fleets.py"}
 
 
 def test_the_only_cipher_is_aes_gcm_of_the_cryptography_package() -> None:
@@ -61,7 +61,7 @@ def test_no_broken_hash_is_used() -> None:
     assert (
         having(python(), "md5(", "MD5(", '"md5"', "sha1(", "SHA1(", '"sha1"')
         == {
-            "node/features/audit/verify_stamp.py"  # RFC 3161 identifies the signer's certificate by its SHA-1 hash.
+            "node/features/audit/log/verification/timestamp_verifier.py"  # RFC 3161 identifies the signer's certificate by its SHA-1 hash.
         }
     )
 

@@ -13,7 +13,7 @@ import pytest
 
 from cli import main
 from node.startup import import_aiohttp_without_ca_bundle
-from thaiyyal.ways import Way
+from thaiyyal._transport.endpoints import Endpoint
 
 LIBRARIES = {
     "cedarpy",
@@ -27,12 +27,12 @@ LIBRARIES = {
     "yaml",
 }
 NODE = """
-import cli.commands.start, node.features, node.process.main
+import cli.server.commands.start, node.features, node.process.main
 node.features.load()
 """
 COMMANDS = """
-import cli.commands, cli.main, thaiyyal
-assert all(cli.commands.load(name) for name in ("status", "run", "list"))
+import cli.command_registry, cli.main, thaiyyal
+assert all(cli.command_registry.load_command(name) for name in ("status", "run", "list"))
 thaiyyal.SyncClient().close()
 """
 
@@ -43,12 +43,18 @@ thaiyyal.SyncClient().close()
         pytest.param(NODE, {"rich", "thaiyyal.client"}, id="node"),
         pytest.param(
             "import node.worker.runner",
-            {"aiohttp", "cryptography", "workflow.level2.formats.parsing"},
+            {"aiohttp", "cryptography", "node.language.v2.formats.parsing"},
             id="runner",
         ),
         pytest.param(
             COMMANDS,
-            {"cryptography", "msgspec", "node.coordinator", "rich.progress", "thaiyyal.schedules"},
+            {
+                "cryptography",
+                "msgspec",
+                "node.coordinator",
+                "rich.progress",
+                "thaiyyal.api.triggers.schedules",
+            },
             id="commands",
         ),
     ],
@@ -87,6 +93,6 @@ def test_commands_that_run_steps_load_the_ca_bundle(
 
 
 def test_the_client_verifies_https_with_its_own_context() -> None:
-    context = Way("https://127.0.0.1:7410", {}, True).ssl
+    context = Endpoint("https://127.0.0.1:7410", {}, True).ssl
     assert (context.verify_mode, context.check_hostname) == (ssl.CERT_REQUIRED, True)
-    assert Way("http://127.0.0.1:7410", {}, True).ssl is True
+    assert Endpoint("http://127.0.0.1:7410", {}, True).ssl is True

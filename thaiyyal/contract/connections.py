@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from thaiyyal.step_types import NAME_PATTERN, StepFailed, StepTypeError
 
-_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443}
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443}
 
 
 class ConnectionFailed(StepFailed):
@@ -70,8 +70,8 @@ class Connection:
                 f"connection {cls.__name__}: no field can be named {taken[0]}; choose another name"
             )
         for method in ("open", "close", "test"):
-            written = getattr(cls, method)
-            if not any(map(inspect.iscoroutinefunction, (written, inspect.unwrap(written)))):
+            implementation = getattr(cls, method)
+            if not any(map(inspect.iscoroutinefunction, (implementation, inspect.unwrap(implementation)))):
                 raise StepTypeError(
                     f"connection {cls.__name__}: write `async def {method}`, with what blocks in asyncio.to_thread"
                 )
@@ -123,7 +123,7 @@ class Connection:
         if given.get("url"):
             try:
                 parts = urlsplit(given["url"])
-                host, port = parts.hostname, parts.port or _PORTS.get(parts.scheme, 443)
+                host, port = parts.hostname, parts.port or _DEFAULT_PORTS.get(parts.scheme, 443)
             except ValueError:
                 host = None
             if not host:

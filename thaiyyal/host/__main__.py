@@ -16,7 +16,7 @@ def main() -> None:
     sys.modules["thaiyyal"] = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(sys.modules["thaiyyal"])
 
-    from thaiyyal.host.starting import start
+    from thaiyyal.host.startup import start
 
     start(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3])
 

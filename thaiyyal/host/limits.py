@@ -66,10 +66,10 @@ def close_all_but(descriptors: Collection[int]) -> None:
                 os.close(descriptor)
 
 
-def hand_out_sockets(hatch: int, ports: Sequence[int]) -> None:
+def hand_out_sockets(handoff_fd: int, ports: Sequence[int]) -> None:
     """Bind them, give them to the node, and keep none. Raises OSError."""
     with contextlib.ExitStack() as stack:
-        out = stack.enter_context(socket.socket(fileno=hatch))
+        out = stack.enter_context(socket.socket(fileno=handoff_fd))
         bound = [stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))]
         bound[0].bind(RESOLVER)
         for port in ports:

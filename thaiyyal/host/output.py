@@ -12,17 +12,17 @@ _LINE_CHARS_MAX: Final = 65_536
 
 
 class _Stream:
-    def __init__(self, name: str, own: TextIO) -> None:
+    def __init__(self, name: str, original: TextIO) -> None:
         self._name = name
-        self._own = own
+        self._original = original
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._own, name)
+        return getattr(self._original, name)
 
     def write(self, text: str, /) -> int:
         call = current_call.get(None)
         if call is None or call.is_over:
-            return self._own.write(text)
+            return self._original.write(text)
         printed = call.printed = call.printed or {}
         *lines, rest = (printed.pop(self._name, "") + text).split("\n")
         if len(rest) > _LINE_CHARS_MAX:

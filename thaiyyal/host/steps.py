@@ -13,17 +13,23 @@ from contextvars import ContextVar, copy_context
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
-from thaiyyal.contract.calling import call_step
 from thaiyyal.contract.connections import Connection
-from thaiyyal.contract.plain import unpack
-from thaiyyal.host.kept import Kept
-from thaiyyal.host.line import Line, Questions, failure_of, packed, traceback_of
+from thaiyyal.contract.invocation import call_step
+from thaiyyal.contract.meters import add_metered
+from thaiyyal.contract.serialization import unpack
+from thaiyyal.host.channel import (
+    NodeChannel,
+    PendingNodeRequests,
+    format_package_traceback,
+    pack_body,
+    pack_failure,
+)
+from thaiyyal.host.shared_connections import SharedConnection
 from thaiyyal.host.wire import FAILED, LATE, RESULT, SAY, StepFacts
-from thaiyyal.meters import add_metered
 from thaiyyal.step_types import StepFailed, UserStepType, registered
 
 if TYPE_CHECKING:
-    from thaiyyal.certificates import StepCertificate
+    from thaiyyal.contract.certificates import StepCertificate
 
 plain_steps_max: Final = 16
 """Plain functions that run at once in a host, each in a thread; further ones wait."""
@@ -37,14 +43,14 @@ _PID: Final = os.getpid()
 
 _threads: Final = ThreadPoolExecutor(plain_steps_max, thread_name_prefix="step")
 _metering: Final = threading.RLock()
-current_call: Final[ContextVar[Call]] = ContextVar("current_call")
+current_call: Final[ContextVar[HostStepCall]] = ContextVar("current_call")
 
 
 class _NotStarted(Exception):
     """The call was cancelled while it waited for its connection or for a thread."""
 
 
-class Call:
+class HostStepCall:
     """It is the `StepContext` of its function too."""
 
     execution_id: str
@@ -64,51 +70,51 @@ class Call:
     _heartbeat_at = 0.0
     _heartbeat_merged = b""
     _certificates: tuple[StepCertificate, ...] = ()
-    _has_asked = False
+    _has_requested = False
     _is_interrupted = False
     _times_metered = 0
 
-    def __init__(self, line: Line, number: int) -> None:
-        self._line = line
+    def __init__(self, channel: NodeChannel, number: int) -> None:
+        self._channel = channel
         self._number = number
         self._meters: dict[str, float] = {}
-        self._meters_untold: dict[str, float] = {}
+        self._meters_unreported: dict[str, float] = {}
 
     async def run(
-        self, body: bytes, kept: Kept | None, start_by: float, is_marked: bool
+        self, body: bytes, shared: SharedConnection | None, start_by: float, is_classified: bool
     ) -> tuple[int, bytes]:
         """The frame that ends it."""
         if self.cancelled or time.clock_gettime(time.CLOCK_BOOTTIME) >= start_by:
             return LATE, b""
         current_call.set(self)
-        opening = connection = failed = None
+        instance = connection = failed = None
         try:
             name, self.inputs, self.data, facts = unpack(body)
             if facts is not None:
                 vars(self).update(zip(StepFacts._fields, facts, strict=True))
-            if kept is not None:
-                opening = kept.take()
-                task = opening.task
+            if shared is not None:
+                instance = shared.check_out()
+                task = instance.task
                 connection = task.result() if task.done() else await asyncio.shield(task)
-                for host in kept.hosts if is_marked else ():
-                    self._say("connects", host)
+                for host in shared.hosts if is_classified else ():
+                    self._send_to_runner("connects", host)
             declared = _STEP_TYPES[name]
             if declared.is_async:
-                return RESULT, packed(await self._call(declared, connection))
-            return RESULT, packed(await self._in_thread(declared, connection))
+                return RESULT, pack_body(await self._call(declared, connection))
+            return RESULT, pack_body(await self._in_thread(declared, connection))
         except _NotStarted:
             return LATE, b""
         except BaseException as error:  # cancelled or not: it ends here
             failed = error
             if not isinstance(error, StepFailed | MemoryError | asyncio.CancelledError):
-                self.report_log("stderr", traceback_of(error), {})
+                self.report_log("stderr", format_package_traceback(error), {})
             if self._heartbeat_merged:
-                self._line.send_now(SAY, self._number, self._heartbeat_merged)
-            return FAILED, failure_of(error)
+                self._channel.send_now(SAY, self._number, self._heartbeat_merged)
+            return FAILED, pack_failure(error)
         finally:
             self._end()
-            if kept is not None and opening is not None:
-                kept.give_back(opening, failed)
+            if shared is not None and instance is not None:
+                shared.check_in(instance, failed)
 
     async def _in_thread(self, declared: UserStepType, connection: Connection | None) -> Any:
         work = _threads.submit(copy_context().run, partial(self._call, declared, connection))
@@ -131,7 +137,7 @@ class Call:
     def cancel(self) -> None:
         """A plain function that waits for an answer cannot look at `cancelled`."""
         self.cancelled = self._is_interrupted = True
-        self.questions.give_up(_over())
+        self.requests.fail_all(_attempt_over_error())
 
     def _end(self) -> None:
         if os.getpid() != _PID:  # a child that the step has forked must not go on as the host
@@ -140,14 +146,14 @@ class Call:
             self.report_log(stream, rest, {})
         self.is_over = True
         if self._times_metered:
-            self._tell_meters()
-        if self._has_asked:
-            self.questions.give_up(_over())
+            self._report_meters()
+        if self._has_requested:
+            self.requests.fail_all(_attempt_over_error())
             for each in self._certificates:
                 each.close()
 
-    def _say(self, *said: Any) -> None:
-        self._line.send_now(SAY, self._number, packed(said))
+    def _send_to_runner(self, *message: Any) -> None:
+        self._channel.send_now(SAY, self._number, pack_body(message))
 
     def report_log(self, stream: str, text: str, fields: Mapping[str, Any]) -> None:
         if self._logged < _LOGGED_CHARS_MAX and not self.is_over:
@@ -156,7 +162,7 @@ class Call:
                 for name, each in fields.items()
             }
             self._logged += len(text) + 1 + sum(len(each) for each in plain.values() if isinstance(each, str))
-            self._say("log", stream, text[:_LOGGED_CHARS_MAX], plain)
+            self._send_to_runner("log", stream, text[:_LOGGED_CHARS_MAX], plain)
 
     # ---- StepContext
 
@@ -164,76 +170,78 @@ class Call:
         self.report_log("log", str(message), fields)
 
     def heartbeat(self, details: Any = None) -> None:
-        self._heartbeat_merged = said = packed(["heartbeat", details])
+        self._heartbeat_merged = message = pack_body(["heartbeat", details])
         if time.monotonic() - self._heartbeat_at >= _HEARTBEAT_S:
             self._heartbeat_at, self._heartbeat_merged = time.monotonic(), b""
-            self._line.send_now(SAY, self._number, said)
+            self._channel.send_now(SAY, self._number, message)
 
     def meter(self, name: str, amount: float) -> None:
         with _metering:
-            added, untold = add_metered(self._meters, name, amount), self._meters_untold
+            added, unreported = add_metered(self._meters, name, amount), self._meters_unreported
             if self.is_over:
                 return
-            is_first = not untold
-            untold[name] = untold.get(name, 0.0) + added
+            is_first = not unreported
+            unreported[name] = unreported.get(name, 0.0) + added
             self._times_metered += 1
             if self._times_metered <= _METERED_AT_ONCE_MAX:
-                self._tell_meters()
+                self._report_meters()
             elif is_first:
-                loop = self._line.loop
-                loop.call_soon_threadsafe(loop.call_later, _METERED_S, self._tell_meters)
+                loop = self._channel.loop
+                loop.call_soon_threadsafe(loop.call_later, _METERED_S, self._report_meters)
 
-    def _tell_meters(self) -> None:
+    def _report_meters(self) -> None:
         with _metering:
-            untold, self._meters_untold = self._meters_untold, {}
-            if untold:
-                self._say("meter", {str.__str__(name): amount for name, amount in untold.items()})
+            unreported, self._meters_unreported = self._meters_unreported, {}
+            if unreported:
+                self._send_to_runner(
+                    "meter", {str.__str__(name): amount for name, amount in unreported.items()}
+                )
 
     def secret(self, name: str, /) -> Any:
         return self._wait_for("secret", name)
 
     async def asecret(self, name: str, /) -> Any:
-        return await asyncio.wrap_future(self._ask("secret", name))
+        return await asyncio.wrap_future(self._request("secret", name))
 
     def token(self, audience: str, /) -> str:
         return str(self._wait_for("token", audience))
 
     async def atoken(self, audience: str, /) -> str:
-        return str(await asyncio.wrap_future(self._ask("token", audience)))
+        return str(await asyncio.wrap_future(self._request("token", audience)))
 
     def certificate(self) -> StepCertificate:
         return self._certificate_of(self._wait_for("certificate", ""))
 
     async def acertificate(self) -> StepCertificate:
-        return self._certificate_of(await asyncio.wrap_future(self._ask("certificate", "")))
+        return self._certificate_of(await asyncio.wrap_future(self._request("certificate", "")))
 
     @cached_property
-    def questions(self) -> Questions:
-        return Questions()
+    def requests(self) -> PendingNodeRequests:
+        return PendingNodeRequests()
 
     def _certificate_of(self, fields: dict[str, Any]) -> StepCertificate:
-        from thaiyyal.certificates import StepCertificate
+        from thaiyyal.contract.certificates import StepCertificate
 
-        made = StepCertificate(**fields)
-        self._certificates += (made,)
-        return made
+        certificate = StepCertificate(**fields)
+        self._certificates += (certificate,)
+        return certificate
 
-    def _wait_for(self, what: str, thing: str) -> Any:
-        if threading.get_ident() == self._line.thread:
-            text = f"ctx.{what}() would hold up all steps of the package: write `await ctx.a{what}(…)`"
+    def _wait_for(self, kind: str, target: str) -> Any:
+        if threading.get_ident() == self._channel.thread:
+            text = f"ctx.{kind}() would hold up all steps of the package: write `await ctx.a{kind}(…)`"
             raise StepFailed(text, code="request_invalid", retryable=False)
-        return self._ask(what, thing).result()
+        return self._request(kind, target).result()
 
-    def _ask(self, what: str, thing: str) -> Future[Any]:
-        self._has_asked = True
-        number, answer = self.questions.new()
+    def _request(self, kind: str, target: str) -> Future[Any]:
+        self._has_requested = True
+        number, response = self.requests.new()
         if self.is_over or self._is_interrupted:
-            raise _over()
-        self._say("ask", number, what, thing)
-        return answer
+            raise _attempt_over_error()
+        self._send_to_runner("ask", number, kind, target)
+        return response
 
 
-def _over() -> StepFailed:
+def _attempt_over_error() -> StepFailed:
     return StepFailed(
         "the attempt is over: `ctx` is valid until its step returns", code="attempt_over", retryable=False
     )

@@ -41,7 +41,7 @@ unacknowledged_values_max: Final = 2_000_000
 """A trigger is asked for no more while its events that are not acknowledged have so many, whatever their bytes."""
 
 
-class Setup(NamedTuple):
+class HostSetup(NamedTuple):
     """What a host is started with, as JSON."""
 
     name: str  # of the package
@@ -77,7 +77,7 @@ class StepFacts(NamedTuple):
     heartbeat_details: object
 
 
-def frames_of(buffer: bytearray) -> list[tuple[int, int, bytes]]:
+def take_frames(buffer: bytearray) -> list[tuple[int, int, bytes]]:
     """Takes those out of it that are complete: (kind, number, body). Raises ValueError for one that is too long."""
     found = []
     start, end, size = 0, len(buffer), HEAD.size

@@ -14,7 +14,7 @@ from typing import Final
 
 from lab.faults.field import HEALTHY_S, Field
 from lab.nodes import Node, wait_until
-from node.cluster.survival import Vote, fatal_regions
+from node.cluster.regions.survival import RegionVote, fatal_regions
 
 LEADERS_SHARE: Final = 0.5  # so often it is the leader's region, and else any: that one again, too
 SHORT_S: Final = (1.0, 6.0)  # over in the middle of the election, or of the leases
@@ -102,7 +102,7 @@ async def _region(field: Field) -> str:
 async def _recovered(field: Field) -> None:
     """Where the voters stand so that it never says so: until somebody leads. Raises NodeTrouble."""
     nodes = field.nodes
-    could = not fatal_regions(Vote(node.region, is_witness=node.is_witness) for node in nodes.voters)
+    could = not fatal_regions(RegionVote(node.region, is_witness=node.is_witness) for node in nodes.voters)
 
     def says_so() -> bool:
         leader = nodes.leader()

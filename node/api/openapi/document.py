@@ -9,10 +9,10 @@ from typing import Final
 from msgspec import json as msgspec_json
 
 from node.api.openapi.schema import TEXT, TIME, Json, object_of, ref
-from node.api.problems import CATALOGUE, PROBLEM_TYPE
-from node.api.reasons import HEADERS
+from node.api.requests.privacy_headers import PRIVACY_HEADERS
+from node.api.responses.problems import CATALOGUE, PROBLEM_TYPE
 from node.api.router import Route
-from node.rights.permissions import Permission
+from node.authorization.permissions import Permission
 
 _SCHEMAS: Final[dict[str, Json]] = {
     "Problem": object_of(
@@ -66,7 +66,7 @@ _SCHEMAS: Final[dict[str, Json]] = {
 }
 
 
-_READ_FIRST: Final = (
+_LEADING_TAGS: Final = (
     "executions",
     "dead letters",
     "values",
@@ -79,7 +79,7 @@ _READ_FIRST: Final = (
 """Tags in the order in which a reader needs them; others follow by name."""
 
 
-_WITH_VALUES: Final = (
+_CLASSIFIED_DATA_TAGS: Final = (
     "executions",
     "dead letters",
     "values",
@@ -93,7 +93,7 @@ _WITH_VALUES: Final = (
 """Tags under which answers may have marked values."""
 
 
-def document(
+def build_openapi_document(
     routes: Sequence[Route], schemas: Mapping[str, Json], tags: Mapping[str, str], *, version: str
 ) -> Json:
     """Of these routes; `tags` are described by their names."""
@@ -110,7 +110,7 @@ def document(
         },
         "tags": [
             {"name": tag, "description": tags[tag]}
-            for tag in [*filter(tags.get, _READ_FIRST), *sorted(tags.keys() - set(_READ_FIRST))]
+            for tag in [*filter(tags.get, _LEADING_TAGS), *sorted(tags.keys() - set(_LEADING_TAGS))]
         ],
         "paths": paths,
         "components": {
@@ -138,7 +138,11 @@ def _operation(route: Route) -> Json:
         {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
         for name in re.findall(r"\{(\w+)\}", route.path)
     ]
-    headers = HEADERS if route.tag in _WITH_VALUES and route.permission is not Permission.OPEN else ()
+    headers = (
+        PRIVACY_HEADERS
+        if route.tag in _CLASSIFIED_DATA_TAGS and route.permission is not Permission.OPEN
+        else ()
+    )
     if parameters or route.parameters or headers:
         entry["parameters"] = [*parameters, *route.parameters, *headers]
     if route.body is not None:
@@ -151,19 +155,19 @@ def _operation(route: Route) -> Json:
     if route.any_body:
         entry["requestBody"] = {"required": True, "content": {"application/json": {"schema": {}}}}
     responses: Json = {}
-    for status, schema in route.answers.items():
+    for status, schema in route.responses.items():
         responses[str(status)] = _response(status, schema, route.content)
     can_wait = route.method != "GET" and route.permission is not Permission.OPEN and not route.is_secret
-    if can_wait and not route.is_envelope and 202 not in route.answers:
-        responses["202"] = _WAITS
+    if can_wait and not route.is_envelope and 202 not in route.responses:
+        responses["202"] = _CHANGE_REQUEST_RESPONSE
     for status in route.problems:
         responses[str(status)] = _problem_response(status)
-    responses["default"] = route.others or _problem_response(None)
+    responses["default"] = route.default_response or _problem_response(None)
     entry["responses"] = dict(sorted(responses.items()))
     return entry
 
 
-_WAITS: Final = {
+_CHANGE_REQUEST_RESPONSE: Final = {
     "description": "A rule asks that others agree first: `Location` says where it waits",
     "content": {
         "application/json": {

@@ -38,9 +38,9 @@ def query(name: str, schema: Json, description: str) -> Json:
 LIMIT_QUERY: Final = query("limit", {"type": "integer", "minimum": 1, "maximum": 500}, "Items of a page.")
 CURSOR_QUERY: Final = query("cursor", TEXT, "From the page before.")
 
-ADDITIONS: Final = (400, 408, 409, 413, 415, 422, 429, 503, 507)
+CREATE_PROBLEMS: Final = (400, 408, 409, 413, 415, 422, 429, 503, 507)
 """Problems of what takes something new."""
-CHANGES: Final = (400, 404, 408, 409, 413, 415, 429, 503, 507)
+UPDATE_PROBLEMS: Final = (400, 404, 408, 409, 413, 415, 429, 503, 507)
 """Problems of what changes something that is there."""
-CHANGES_WITH_CONTENT: Final = (400, 404, 408, 409, 413, 415, 422, 429, 503, 507)
+VALIDATED_UPDATE_PROBLEMS: Final = (400, 404, 408, 409, 413, 415, 422, 429, 503, 507)
 """The same, where what is sent may be refused for what it says."""

@@ -18,11 +18,11 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from node.api.replies import Reply, header_lines
+from node.api.responses.replies import Reply, header_lines
 from node.api.senders import slack
-from node.api.senders.posted import fields_of, value_anyhow
-from node.api.senders.signatures import Scheme, SignatureInvalid, check, is_secret
-from workflow.values import Value
+from node.api.senders.parsing import parse_body_leniently, parse_urlencoded
+from node.api.senders.signatures import SignatureInvalid, SignatureScheme, matches_secret, verify_signature
+from node.language.values import Value
 
 _CHALLENGE: Final = re.compile(r"[ !#-%(-;=?-~]{1,1000}")
 """Printable ASCII without `"`, `&`, `'`, `<`, `>`."""
@@ -31,8 +31,8 @@ _SSL_CHECK: Final = re.compile(rb"ssl_check=1&token=[\w-]{0,200}|token=[\w-]{0,2
 _TEXT: Final = "text/plain; charset=utf-8"
 
 
-def challenge(
-    scheme: Scheme | None,
+def challenge_reply(
+    scheme: SignatureScheme | None,
     secrets: Sequence[str],
     method: str,
     headers: Mapping[str, str],
@@ -47,34 +47,34 @@ def challenge(
     if method == "OPTIONS" and "webhook-request-origin" in headers:
         allowed = {"Allow": "POST", "WebHook-Allowed-Origin": "*", "WebHook-Allowed-Rate": "*"}
         return Reply(b"", content_type=_TEXT, headers=header_lines(allowed))
-    asked = fields_of(query.encode("utf-8", "replace"))
-    if method == "GET" and "hub.challenge" in asked:
-        if secrets and not is_secret(secrets, str(asked.get("hub.verify_token", ""))):
+    fields = parse_urlencoded(query.encode("utf-8", "replace"))
+    if method == "GET" and "hub.challenge" in fields:
+        if secrets and not matches_secret(secrets, str(fields.get("hub.verify_token", ""))):
             raise SignatureInvalid(
                 "hub.verify_token is none of the hook's secrets; enter it there, beside the other"
             )
-        return _echo(asked["hub.challenge"])
+        return _echo(fields["hub.challenge"])
     if method != "POST":
         return None
-    if "validationToken" in asked:
-        return _echo(asked["validationToken"])
+    if "validationToken" in fields:
+        return _echo(fields["validationToken"])
     if _SSL_CHECK.fullmatch(body):
         return slack.acknowledgement()
     if headers.get("x-github-event") == "ping":
         reply: Reply | None = Reply(b"", status=204)
     else:
-        reply = _to_slack(body)
+        reply = _slack_challenge_reply(body)
     if reply is not None and scheme is not None:
-        check(scheme, secrets, headers, body, now)
+        verify_signature(scheme, secrets, headers, body, now)
     return reply
 
 
-def _to_slack(body: bytes) -> Reply | None:
+def _slack_challenge_reply(body: bytes) -> Reply | None:
     if len(body) > _SLACK_BYTES_MAX or b"url_verification" not in body:
         return None
-    asked = value_anyhow(body, "application/json")
-    is_challenge = isinstance(asked, dict) and asked.get("type") == "url_verification"
-    return _echo(asked.get("challenge")) if is_challenge else None
+    fields = parse_body_leniently(body, "application/json")
+    is_challenge = isinstance(fields, dict) and fields.get("type") == "url_verification"
+    return _echo(fields.get("challenge")) if is_challenge else None
 
 
 def _echo(challenge: Value) -> Reply | None:

@@ -18,11 +18,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.api.senders.posted import begins_as_json, fields_of, parts_of, value_anyhow
-from node.api.senders.signatures import Scheme, standard_sender
-from workflow.level2.http_bodies import media_type
-from workflow.steps.json_text import decode_whole
-from workflow.values import Value
+from node.api.senders.parsing import begins_as_json, parse_body_leniently, parse_multipart, parse_urlencoded
+from node.api.senders.signatures import SignatureScheme, standard_header_prefix
+from node.language.steps.json_text import decode_whole
+from node.language.v2.steps.http_response_bodies import media_type
+from node.language.values import Value
 
 delivery_id_chars_max: Final = 200
 
@@ -30,7 +30,7 @@ _FORM: Final = "application/x-www-form-urlencoded"
 _MAY_BE_JSON: Final = frozenset({"", "text/plain", "text/json", _FORM})
 """What clients say of a body when nobody has told them, and Amazon SNS always."""
 _CREDENTIALS: Final = re.compile("authorization|cookie|token|secret|password|api-?key")
-_IDS: Final = (
+_DELIVERY_ID_HEADERS: Final = (
     ("idempotency-key",),
     ("x-shopify-event-id", "x-shopify-topic"),  # an event may have several, and each of them is sent
     ("x-shopify-webhook-id",),
@@ -42,7 +42,7 @@ _IDS: Final = (
 and some clients have one for several requests, of which all but the first would be lost."""
 
 
-class Delivery(Struct, frozen=True):
+class ParsedDelivery(Struct, frozen=True):
     """`id` is the sender's, and the same for one that is sent again; None: it tells none."""
 
     id: str | None
@@ -50,15 +50,15 @@ class Delivery(Struct, frozen=True):
 
 
 def read_delivery(
-    scheme: Scheme | None, method: str, headers: Mapping[str, str], query: str, body: bytes
-) -> Delivery:
+    scheme: SignatureScheme | None, method: str, headers: Mapping[str, str], query: str, body: bytes
+) -> ParsedDelivery:
     """`scheme`: what `signed` of the hook says; `headers`: see `header_map`; `query`: as it came, without `?`.
 
     Raises PostedTooMuch."""
     secret_header = "" if scheme is None or isinstance(scheme, str) else scheme["header"].lower()
-    content = _content(body, headers.get("content-type", ""))
-    asked = fields_of(query.encode("utf-8", "replace"))
-    asked.pop("access_token", None)  # of RFC 6750
+    content = _parse_content(body, headers.get("content-type", ""))
+    parameters = parse_urlencoded(query.encode("utf-8", "replace"))
+    parameters.pop("access_token", None)  # of RFC 6750
     event = {
         "method": method,
         "headers": {
@@ -66,28 +66,28 @@ def read_delivery(
             for name, value in headers.items()
             if name != secret_header and not _CREDENTIALS.search(name)
         },
-        "query": asked,
+        "query": parameters,
         "body": content,
     }
-    return Delivery(_id(scheme, headers, content), event)
+    return ParsedDelivery(_delivery_id(scheme, headers, content), event)
 
 
-def _content(body: bytes, content_type: str) -> Value:
+def _parse_content(body: bytes, content_type: str) -> Value:
     kind = media_type(content_type)
-    if kind == "multipart/form-data" and (parts := parts_of(body)) is not None:
-        return _unwrapped(parts)
+    if kind == "multipart/form-data" and (parts := parse_multipart(body)) is not None:
+        return _unwrap_payload(parts)
     if kind == _FORM and b"=" in body and not begins_as_json(body):  # `curl -d` calls JSON a form
-        return _unwrapped(fields_of(body, content_type))
-    value = value_anyhow(body, "text/plain" if kind == _FORM else content_type)
-    return _json_in(value) if kind in _MAY_BE_JSON else value
+        return _unwrap_payload(parse_urlencoded(body, content_type))
+    value = parse_body_leniently(body, "text/plain" if kind == _FORM else content_type)
+    return _parse_if_json(value) if kind in _MAY_BE_JSON else value
 
 
-def _unwrapped(form: dict[str, Value]) -> Value:
-    payload = _json_in(form["payload"]) if form.keys() == {"payload"} else None
+def _unwrap_payload(form: dict[str, Value]) -> Value:
+    payload = _parse_if_json(form["payload"]) if form.keys() == {"payload"} else None
     return payload if isinstance(payload, (dict, list)) else form
 
 
-def _json_in(value: Value) -> Value:
+def _parse_if_json(value: Value) -> Value:
     """The object or array that a text writes; any other value as it is."""
     if type(value) is not str or value[:100].lstrip()[:1] not in ("{", "["):
         return value
@@ -97,25 +97,27 @@ def _json_in(value: Value) -> Value:
         return value
 
 
-def _id(scheme: Scheme | None, headers: Mapping[str, str], content: Value) -> str | None:
+def _delivery_id(scheme: SignatureScheme | None, headers: Mapping[str, str], content: Value) -> str | None:
     """Of a signed request only what its sender sets: who repeats one could add any other header."""
     body = content if isinstance(content, dict) else {}
-    of_sender = {
+    ids_by_scheme = {
         "github": headers.get("x-github-delivery"),
-        "standard-webhooks": headers.get(f"{standard_sender(headers)}-id"),
+        "standard-webhooks": headers.get(f"{standard_header_prefix(headers)}-id"),
         "stripe": body.get("id") if "stripe-signature" in headers else None,
         "slack": body.get("event_id") if "x-slack-signature" in headers else None,
     }
-    if of_sender["slack"] is None:  # commands have none; one signature is one command, of one second
-        of_sender["slack"] = headers.get("x-slack-signature", "").lower()
+    if ids_by_scheme["slack"] is None:  # commands have none; one signature is one command, of one second
+        ids_by_scheme["slack"] = headers.get("x-slack-signature", "").lower()
     if isinstance(scheme, str):
-        found = [of_sender[scheme]]
+        found = [ids_by_scheme[scheme]]
     else:
         event = body if "specversion" in body else {key: headers.get(f"ce-{key}") for key in ("source", "id")}
         is_event = isinstance(event.get("id"), str) and isinstance(event.get("source"), str)
-        found = [*of_sender.values(), f"{event['source']} {event['id']}" if is_event else None]
+        found = [*ids_by_scheme.values(), f"{event['source']} {event['id']}" if is_event else None]
         found += [
-            " ".join([headers.get(name, "") for name in names]) for names in _IDS if names[0] in headers
+            " ".join([headers.get(name, "") for name in names])
+            for names in _DELIVERY_ID_HEADERS
+            if names[0] in headers
         ]
     for text in found:
         if text and isinstance(text, str):

@@ -23,9 +23,9 @@ from binascii import a2b_base64, unhexlify
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from workflow.durations import format_duration
+from node.language.durations import format_duration
 
-Scheme: TypeAlias = str | Mapping[str, str]
+SignatureScheme: TypeAlias = str | Mapping[str, str]
 """What `signed` of a hook says."""
 
 signature_chars_max: Final = 4096
@@ -46,7 +46,7 @@ class _Signed(NamedTuple):
     """What the headers say of a signature."""
 
     signatures: list[bytes]
-    before: str = ""  # what is signed before the body
+    prefix: str = ""  # what is signed before the body
     at: int | None = None  # Unix seconds
     hash_name: str = "sha256"
 
@@ -75,13 +75,13 @@ def check_scheme(scheme: Any, secrets: Sequence[str]) -> None:
         _key(scheme, secret)
 
 
-def is_custom_hmac(scheme: Scheme | None) -> bool:
+def is_custom_hmac(scheme: SignatureScheme | None) -> bool:
     """Return whether the scheme names a header that contains an HMAC of the body."""
     return isinstance(scheme, Mapping) and "hmac" in scheme
 
 
-def check(
-    scheme: Scheme,
+def verify_signature(
+    scheme: SignatureScheme,
     secrets: Sequence[str],
     headers: Mapping[str, str],
     body: bytes,
@@ -97,8 +97,8 @@ def check(
     else:
         _check_header(scheme["header"].lower(), secrets, headers, body)
         return
-    before = signed.before.encode()
-    digests = [_digest(_key(scheme, secret), before, body, signed.hash_name) for secret in secrets]
+    prefix = signed.prefix.encode()
+    digests = [_digest(_key(scheme, secret), prefix, body, signed.hash_name) for secret in secrets]
     if not _any_equal(digests, signed.signatures):
         raise SignatureInvalid(
             "the signature does not fit: the sender has another secret, or something on the way, such as a proxy, has "
@@ -114,7 +114,7 @@ def check(
         )
 
 
-def is_secret(secrets: Iterable[str], sent: str) -> bool:
+def matches_secret(secrets: Iterable[str], sent: str) -> bool:
     """Whether a text is one of the secrets, in a time that does not tell how much of it is right."""
     return _any_equal([_key("", secret) for secret in secrets], [sent.encode()])
 
@@ -123,13 +123,13 @@ def _any_equal(ours: Iterable[bytes], theirs: Sequence[bytes]) -> bool:
     return any(hmac.compare_digest(one, other) for one in ours for other in theirs)
 
 
-def _digest(key: bytes, before: bytes, body: bytes, hash_name: str) -> bytes:
-    mac = hmac.new(key, before, hash_name)
+def _digest(key: bytes, prefix: bytes, body: bytes, hash_name: str) -> bytes:
+    mac = hmac.new(key, prefix, hash_name)
     mac.update(body)
     return mac.digest()
 
 
-def _key(scheme: Scheme, secret: str) -> bytes:
+def _key(scheme: SignatureScheme, secret: str) -> bytes:
     """Raises SignatureInvalid."""
     key = secret.strip("\r\n").encode()  # a file that it was in ends so
     if scheme == "standard-webhooks":
@@ -169,19 +169,19 @@ def _slack(headers: Mapping[str, str]) -> _Signed:
     return _Signed(signatures, f"v0:{at}:", _seconds("x-slack-request-timestamp", at))
 
 
-def standard_sender(headers: Mapping[str, str]) -> str:
+def standard_header_prefix(headers: Mapping[str, str]) -> str:
     """How the headers of Standard Webhooks begin: Svix has its own name there."""
     return "svix" if "svix-signature" in headers and "webhook-signature" not in headers else "webhook"
 
 
 def _standard(headers: Mapping[str, str]) -> _Signed:
-    sender = standard_sender(headers)
+    sender = standard_header_prefix(headers)
     name = f"{sender}-signature"
     sent = _header(headers, name)
     signatures = [each[3:] for each in sent.split() if each.startswith("v1,") and ", " not in sent]
     at = _header(headers, f"{sender}-timestamp", beside=name)
-    before = f"{_header(headers, f'{sender}-id', beside=name)}.{at}."
-    return _Signed(_decoded(name, a2b_base64, signatures), before, _seconds(f"{sender}-timestamp", at))
+    prefix = f"{_header(headers, f'{sender}-id', beside=name)}.{at}."
+    return _Signed(_decoded(name, a2b_base64, signatures), prefix, _seconds(f"{sender}-timestamp", at))
 
 
 def _custom_hmac(name: str, hash_name: str, headers: Mapping[str, str]) -> _Signed:
@@ -223,7 +223,7 @@ def _check_header(name: str, secrets: Sequence[str], headers: Mapping[str, str],
     sent = _header(headers, name)
     if name == "authorization" and sent[:7].lower() == "bearer ":
         sent = sent[7:]
-    if is_secret(secrets, sent):
+    if matches_secret(secrets, sent):
         return
     for hash_name in _HASHES:
         if signatures := _digests_in(sent, hash_name):

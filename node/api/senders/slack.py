@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from node.api.replies import Reply
-from workflow.level2.http_bodies import media_type
+from node.api.responses.replies import Reply
+from node.language.v2.steps.http_response_bodies import media_type
 
-ANSWER_S: Final = 2.0
+RESPONSE_WAIT_S: Final = 2.0
 """The longest wait for a workflow's result. Slack gives up after 3 seconds, which include the network delay."""
 
 _SKIPPED: Final = b"The workflow was not started, because it is already running. Try again later."

@@ -14,15 +14,15 @@ from collections import Counter
 from collections.abc import Container, Iterator, Sequence
 from pathlib import Path
 
-from node.values.in_runner import outbox_path
+from node.values.runner_payloads import outbox_path
 
 
-class Outbox:
+class ResultOutbox:
     """Owner of the directory, and of who needs what is in it. Of one event loop."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        self._held: Counter[bytes] = Counter()  # payload -> results that wait for it to be stored
+        self._references: Counter[bytes] = Counter()  # payload -> results that wait for it to be stored
 
     def path(self, name: bytes) -> Path:
         """Where the value of this payload lies, if it is here."""
@@ -32,20 +32,20 @@ class Outbox:
     def holding(self, names: Sequence[bytes]) -> Iterator[None]:
         """While a result that names these payloads is being stored: their files stay. Stored or given up, they go then,
         but for those that another result holds."""
-        self._held.update(names)
+        self._references.update(names)
         try:
             yield
         finally:
             for name in names:
-                self._held[name] -= 1
-                if not self._held[name]:
-                    del self._held[name]
+                self._references[name] -= 1
+                if not self._references[name]:
+                    del self._references[name]
                     with contextlib.suppress(OSError):  # it goes with a sweep: the result must be told
                         self.path(name).unlink()
 
     def sweep(self, age_s: float) -> None:
         """Remove what no result holds and what is older."""
-        remove_files(self.directory, age_s=age_s, but={self.path(name) for name in self._held})
+        remove_files(self.directory, age_s=age_s, but={self.path(name) for name in self._references})
 
 
 def remove_files(directory: Path, *, age_s: float = -math.inf, but: Container[Path] = ()) -> None:

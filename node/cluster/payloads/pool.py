@@ -18,11 +18,17 @@ from node.caller import DEFAULT_TENANT
 from node.cluster.payloads.service import PayloadService
 from node.cluster.payloads.sources import FileSource
 from node.errors import Overloaded, StorageFull, ThaiyyalError, Unavailable
-from node.values.in_runner import payloads_named
-from node.values.references import MARK, MARK_BYTE, Reference, ReferenceInvalid, find
-from node.worker.messages import Lost, LostCode, TaskFrame, TaskKey, TaskOutcome
-from node.worker.parting import LEAVES
-from workflow.messages import SegmentResult, StepError
+from node.language.messages import SegmentResult, StepError
+from node.values.references import (
+    REFERENCE_MARKER,
+    REFERENCE_MARKER_BYTE,
+    PayloadReference,
+    ReferenceInvalid,
+    find_references,
+)
+from node.values.runner_payloads import task_payload_hashes
+from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskKey, TaskOutcome
+from node.worker.scheduling.handover import NODE_LEAVING_REASON
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -34,7 +40,7 @@ _decode_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-class Pool(Protocol):
+class InnerTaskPool(Protocol):
     """What runs tasks (node.worker.agent.Pool)."""
 
     @property
@@ -55,7 +61,7 @@ class Pool(Protocol):
     def running(self) -> list[TaskKey]: ...
 
 
-class Vault(Protocol):
+class VaultSync(Protocol):
     """A node.cluster.vault_keeper.VaultKeeper."""
 
     def is_behind(self, tenant: str) -> bool:
@@ -75,20 +81,20 @@ class PayloadPool:
         service: PayloadService,
         on_results: Callable[[list[TaskOutcome]], None],
         *,
-        vault: Vault | None = None,
+        vault: VaultSync | None = None,
     ) -> None:
         """`vault`: keys and secrets, which must be known here before a runner gets a task that needs them."""
         self._service = service
         self._vault = vault
-        self._tell = on_results
-        self._pool: Pool | None = None
+        self._report = on_results
+        self._pool: InnerTaskPool | None = None
         self._fetching: dict[TaskKey, tuple[TaskFrame, asyncio.Task[None]]] = {}
         self._storing: dict[TaskKey, asyncio.Task[None]] = {}
         self._in_use: dict[TaskKey, list[bytes]] = {}
         self._tenants: dict[TaskKey, str] = {}  # of the tasks that are here, but for `default`
         self._catching_up: dict[str, asyncio.Task[None]] = {}  # by tenant
 
-    def use(self, pool: Pool) -> None:
+    def use(self, pool: InnerTaskPool) -> None:
         """Tasks run there."""
         self._pool = pool
 
@@ -115,7 +121,7 @@ class PayloadPool:
                     work, name="payloads.vault"
                 )
 
-    async def _catch_up(self, vault: Vault, tenant: str) -> None:
+    async def _catch_up(self, vault: VaultSync, tenant: str) -> None:
         try:
             with contextlib.suppress(ThaiyyalError):  # it is behind at the next call, too
                 await vault.catch_up(tenant)
@@ -138,11 +144,11 @@ class PayloadPool:
     def submit(self, frames: Sequence[TaskFrame]) -> None:
         """See Pool."""
         assert self._pool is not None
-        named = [frame for frame in frames if self._lacks(frame)]
+        named = [frame for frame in frames if self._needs_fetch(frame)]
         here = set(self._fetching) | set(self._storing)
         plain = frames
         if named or here:
-            plain = [frame for frame in frames if _key(frame) not in here and not self._lacks(frame)]
+            plain = [frame for frame in frames if _key(frame) not in here and not self._needs_fetch(frame)]
         self._pool.submit(plain)  # if it raises, no task of these is here
         for frame in frames:
             if frame.tenant != DEFAULT_TENANT:
@@ -176,7 +182,7 @@ class PayloadPool:
             if frame.effect == "write":
                 del self._fetching[key]
                 work.cancel()
-                lost.append(TaskOutcome(*key, None, Lost(code, reason, False, False)))
+                lost.append(TaskOutcome(*key, None, AttemptLoss(code, reason, False, False)))
         if lost:
             self._on_results(lost)
         return len(lost) + self._pool.lose_writes(code, reason)
@@ -184,28 +190,30 @@ class PayloadPool:
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
         """See Pool."""
         assert self._pool is not None
-        self._fetch_no_more(keys)
+        self._cancel_fetches(keys)
         self._pool.give_back(keys, cancelled=cancelled)
 
     def give_up(self, keys: Sequence[TaskKey]) -> None:
         """See Pool."""
         assert self._pool is not None
-        self._fetch_no_more(keys)
+        self._cancel_fetches(keys)
         self._pool.give_up(keys)
 
-    def _fetch_no_more(self, keys: Sequence[TaskKey]) -> None:
+    def _cancel_fetches(self, keys: Sequence[TaskKey]) -> None:
         lost = []
         for key in keys:
             if (fetching := self._fetching.pop(key, None)) is not None:
                 fetching[1].cancel()
-                lost.append(TaskOutcome(*key, None, Lost("not_taken", LEAVES, False, False)))
+                lost.append(
+                    TaskOutcome(*key, None, AttemptLoss("not_taken", NODE_LEAVING_REASON, False, False))
+                )
         if lost:
             self._on_results(lost)
 
     # ---- before -----------------------------------------------------------------------------------------------
 
-    def _lacks(self, frame: TaskFrame) -> bool:
-        return bool(payloads_named(frame.task)) or (
+    def _needs_fetch(self, frame: TaskFrame) -> bool:
+        return bool(task_payload_hashes(frame.task)) or (
             self._vault is not None and self._vault.is_behind(frame.tenant)
         )
 
@@ -213,14 +221,14 @@ class PayloadPool:
         assert self._pool is not None
         key = _key(frame)
         try:
-            names = payloads_named(frame.task)
+            names = task_payload_hashes(frame.task)
             if self._vault is not None and self._vault.is_behind(frame.tenant):
                 await self._vault.catch_up(frame.tenant)
             await self._service.use(names, frame.tenant)
         except (ThaiyyalError, ReferenceInvalid, OSError) as error:
             if self._fetching.pop(key, None) is not None:
                 reason = f"a value that the task needs could not be fetched: {error}"
-                self._on_results([TaskOutcome(*key, None, Lost("not_taken", reason, False, False))])
+                self._on_results([TaskOutcome(*key, None, AttemptLoss("not_taken", reason, False, False))])
             return
         if self._fetching.pop(key, None) is None:
             self._service.done_with(names)
@@ -236,7 +244,7 @@ class PayloadPool:
             self._pool.submit([frame])
         except ThaiyyalError as error:
             self._release(key)
-            self._on_results([TaskOutcome(*key, None, Lost("not_taken", error.message, False, False))])
+            self._on_results([TaskOutcome(*key, None, AttemptLoss("not_taken", error.message, False, False))])
 
     def _release(self, key: TaskKey) -> None:
         names = self._in_use.pop(key, None)
@@ -248,7 +256,7 @@ class PayloadPool:
         if self._tenants:
             for outcome in outcomes:
                 self._tenants.pop(_key_of(outcome), None)
-        self._tell(outcomes)
+        self._report(outcomes)
 
     # ---- after ------------------------------------------------------------------------------------------------
 
@@ -260,11 +268,13 @@ class PayloadPool:
         ready = [
             each
             for each in outcomes
-            if not each.result or MARK_BYTE not in each.result or MARK not in each.result
+            if not each.result
+            or REFERENCE_MARKER_BYTE not in each.result
+            or REFERENCE_MARKER not in each.result
         ]
         if len(ready) < len(outcomes):
             for outcome in outcomes:
-                if outcome.result is not None and MARK in outcome.result:
+                if outcome.result is not None and REFERENCE_MARKER in outcome.result:
                     work = asyncio.get_running_loop().create_task(
                         self._store(outcome), name="payloads.result"
                     )
@@ -286,8 +296,8 @@ class PayloadPool:
                 if result.wait is not None and result.wait.ask is not None:
                     values += result.wait.ask.values
                 if result.spawn is not None:
-                    values += [item for item in result.spawn.items if MARK in item]
-                references = dict.fromkeys(found for value in values for found in find(value))
+                    values += [item for item in result.spawn.items if REFERENCE_MARKER in item]
+                references = dict.fromkeys(found for value in values for found in find_references(value))
                 with self._service.outbox.holding([reference.hash for reference in references]):
                     for reference in references:
                         problem = problem or await self._store_one(reference, tenant)
@@ -300,7 +310,7 @@ class PayloadPool:
             self._storing.pop(key, None)
         self._on_results([outcome])
 
-    async def _store_one(self, reference: Reference, tenant: str) -> str:
+    async def _store_one(self, reference: PayloadReference, tenant: str) -> str:
         """Why this value is lost; "" once it is stored. Without a leader or a majority it goes on trying."""
         path = self._service.outbox.path(reference.hash)
         fulls = 0

@@ -38,15 +38,15 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from node.cluster.asking import Asker
 from node.cluster.payloads import wire
-from node.cluster.payloads.outbox import Outbox, remove_files
-from node.cluster.payloads.relaying import Relaying
-from node.cluster.payloads.sources import BytesSource, Source
-from node.cluster.payloads.spreading import is_worth_waiting
+from node.cluster.payloads.outbox import ResultOutbox, remove_files
+from node.cluster.payloads.placement import is_worth_waiting
+from node.cluster.payloads.relay import ChunkRelay
+from node.cluster.payloads.sources import BytesSource, PayloadSource
 from node.cluster.payloads.store import DISK_RESERVE_BYTES, ObjectDamaged, ObjectStore
+from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.payloads import PayloadView
+from node.coordinator.state.resources.payloads import PayloadView
 from node.errors import (
     NotFound,
     NotLeader,
@@ -60,23 +60,23 @@ from node.errors import (
 from node.values.references import (
     HASH_BYTES,
     PAYLOAD_BYTES_MAX,
-    Manifest,
-    Reference,
-    manifest_from,
+    PayloadManifest,
+    PayloadReference,
+    decode_manifest,
     split_hashes,
 )
-from node.worker.running_as import RunnerUser
+from node.worker.supervision.runner_user import RunnerUser
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_VOTERS_ASKED_MAX: Final = 32
-_SILENT_S: Final = 60.0
+_RELAY_VOTERS_MAX: Final = 32
+_PENALTY_S: Final = 60.0
 """A voter that gave no answer is asked last for so long: each try may wait seconds for its link."""
 
 
-class Calls(Protocol):
+class PayloadRpc(Protocol):
     """What is needed of node.links.Calls."""
 
     def serve(self, method: str, handler: Callable[[str, bytes], Awaitable[bytes]]) -> None: ...
@@ -136,8 +136,8 @@ class PayloadService:
         *,
         node_id: str,
         directory: Path,
-        calls: Calls,
-        asker: Asker,
+        calls: PayloadRpc,
+        leader_client: LeaderClient,
         coordinator: Coordinator | None,
         voters: Callable[[], frozenset[str]],
         settings: PayloadSettings | None = None,
@@ -149,12 +149,12 @@ class PayloadService:
         self.settings = settings = settings or PayloadSettings()
         self._node_id = node_id
         self._calls = calls
-        self._asker = asker
+        self._leader_client = leader_client
         self._coordinator = coordinator
         self._voters = voters
         self._rng = rng or random.Random()  # noqa: S311 - of delays
         self._loop = asyncio.get_running_loop()
-        self.outbox = Outbox(directory / "outbox")
+        self.outbox = ResultOutbox(directory / "outbox")
         self.spool = directory / "spool"
         for folder in (self.outbox.directory, self.spool):
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -170,9 +170,11 @@ class PayloadService:
         self._threads = ThreadPoolExecutor(2, thread_name_prefix="payloads")
         self._big = asyncio.Semaphore(settings.transfers_max)
         self._small = asyncio.Semaphore(settings.small_transfers_max)
-        self._storing: dict[bytes, asyncio.Task[Reference]] = {}
+        self._storing: dict[bytes, asyncio.Task[PayloadReference]] = {}
         self._fetching: dict[tuple[bytes, str], asyncio.Task[None]] = {}  # by name and tenant
-        self._silent: dict[str, float] = {}  # voters that gave no answer: until when they are asked last
+        self._penalized_until: dict[
+            str, float
+        ] = {}  # voters that gave no answer: until when they are asked last
         self._in_use: dict[bytes, int] = {}  # payloads that a task here reads
         self._backlog: dict[bytes, None] = {}  # missing since before this node could have had them
         self._recent: dict[bytes, float] = {}  # missing, stored lately: since when
@@ -184,11 +186,11 @@ class PayloadService:
         self._counts = {
             "stored": 0, "stored_bytes": 0, "known": 0, "fetched_bytes": 0, "deleted": 0, "damaged": 0,
         }  # fmt: skip
-        self._relaying = Relaying(
+        self._relay = ChunkRelay(
             calls=calls,
             here=self._object_here,
             fetch=self._fetch_object,
-            keep=self._keep_relayed,
+            keep=self._store_relayed,
             timeout_s=settings.call_timeout_s,
         )
         calls.serve(wire.RELAY, self._on_relay)
@@ -198,14 +200,14 @@ class PayloadService:
             coordinator.payloads_awaited_s = self.awaited_s
             calls.serve(wire.PIN, self._on_pin)
             calls.serve(wire.STORED, self._on_stored)
-            calls.serve(wire.LOOK, self._on_look)
+            calls.serve(wire.LOOKUP, self._on_look)
             calls.serve(wire.PUT, self._on_put)
             calls.serve(wire.GET, self._on_get)
 
     async def close(self) -> None:
         """Transfers end where they are."""
         self._closed = True
-        tasks = [*self._storing.values(), *self._fetching.values(), *self._relaying.under_way()]
+        tasks = [*self._storing.values(), *self._fetching.values(), *self._relay.pending_tasks()]
         for task in tasks:
             task.cancel()
         if tasks:
@@ -236,15 +238,15 @@ class PayloadService:
     def awaited_s(self) -> float:
         """With several regions: the age of the oldest that `is_complete` lets pass. To a replica that catches up by the
         log all values are recent, however long ago they were stored."""
-        if self._asker.vicinity is None or not self._recent:
+        if self._leader_client.vicinity is None or not self._recent:
             return 0.0
         return self._loop.time() - min(self._recent.values())
 
     # ---- storing ----------------------------------------------------------------------------------------------
 
     async def keep(
-        self, source: Source | bytes, *, tenant: str, keep_s: float | None = None, mends: bool = False
-    ) -> Reference:
+        self, source: PayloadSource | bytes, *, tenant: str, keep_s: float | None = None, repair: bool = False
+    ) -> PayloadReference:
         """A majority of the voters has this value of a tenant when this returns, and keeps it for `keep_s` at least.
         `mends`: they are sent it also when it is stored already.
 
@@ -261,7 +263,7 @@ class PayloadService:
             if storing is None:
                 break
             await asyncio.wait({storing})
-        work = self._keep(manifest, source, self.settings.keep_s if keep_s is None else keep_s, mends)
+        work = self._replicate(manifest, source, self.settings.keep_s if keep_s is None else keep_s, repair)
         storing = self._loop.create_task(work, name="payloads.keep")
         self._storing[reference.hash] = storing
         try:
@@ -272,22 +274,24 @@ class PayloadService:
             if self._storing.get(reference.hash) is storing:
                 del self._storing[reference.hash]
 
-    async def _keep(self, manifest: Manifest, source: Source, keep_s: float, mends: bool) -> Reference:
+    async def _replicate(
+        self, manifest: PayloadManifest, source: PayloadSource, keep_s: float, repair: bool
+    ) -> PayloadReference:
         reference = manifest.reference
         chunks = b"".join(manifest.chunks)
         pin = wire.encode(wire.PinCall(manifest.size, manifest.head, chunks, keep_s, manifest.tenant))
         try:
             async with asyncio.timeout(self.settings.store_timeout_s):
-                async with self._room(len(manifest.chunks)):
+                async with self._transfer_slot(len(manifest.chunks)):
                     while True:
-                        pinned = wire.decode_pinned(await self._ask_leader(wire.PIN, pin))
-                        if pinned.view.stored and not mends:
+                        pinned = wire.decode_pinned(await self._call_leader(wire.PIN, pin))
+                        if pinned.view.stored and not repair:
                             self._counts["known"] += 1
                             return reference
                         holders = await self._push(reference.hash, manifest, source, pinned.voters)
                         stored = wire.StoredCall(reference.hash, keep_s, sorted(holders))
                         try:
-                            await self._ask_leader(wire.STORED, wire.encode(stored), final=(Unavailable,))
+                            await self._call_leader(wire.STORED, wire.encode(stored), final=(Unavailable,))
                         except (Unavailable, NotFound):
                             await asyncio.sleep(self.settings.retry_s)  # other voters, or the pin has ended
                             continue
@@ -301,11 +305,13 @@ class PayloadService:
             ) from None
 
     @contextlib.asynccontextmanager
-    async def _room(self, chunks: int) -> AsyncIterator[None]:
+    async def _transfer_slot(self, chunks: int) -> AsyncIterator[None]:
         async with self._small if chunks <= 1 else self._big:
             yield
 
-    async def _push(self, name: bytes, manifest: Manifest, source: Source, voters: list[str]) -> set[str]:
+    async def _push(
+        self, name: bytes, manifest: PayloadManifest, source: PayloadSource, voters: list[str]
+    ) -> set[str]:
         """The voters that have all chunks: a majority. Raises what kept the others from it."""
         needed = len(voters) // 2 + 1
         pushes = {
@@ -315,12 +321,12 @@ class PayloadService:
         holders: set[str] = set()
         failures: list[ThaiyyalError] = []
         pending = set(pushes)
-        begun_at, until = self._loop.time(), None
+        started_at, until = self._loop.time(), None
         try:
             while pending:
                 if len(holders) >= needed:
                     now = self._loop.time()
-                    until = until or 2 * now - begun_at + self.settings.spread_wait_s
+                    until = until or 2 * now - started_at + self.settings.spread_wait_s
                     if now >= until or not self._wants_more(
                         holders, [pushes[push] for push in pending], voters
                     ):
@@ -352,62 +358,64 @@ class PayloadService:
         raise Unavailable(f"{len(holders)} of {len(voters)} voters took the value: {reasons}")
 
     def _wants_more(self, holders: set[str], coming: list[str], voters: list[str]) -> bool:
-        vicinity = self._asker.vicinity
-        if vicinity is None:
+        topology = self._leader_client.vicinity
+        if topology is None:
             return False
-        regions = {voter: vicinity.region_of(voter) or "" for voter in voters}
-        return is_worth_waiting(holders, list(filter(vicinity.reaches, coming)), regions)
+        regions = {voter: topology.region_of(voter) or "" for voter in voters}
+        return is_worth_waiting(holders, list(filter(topology.reaches, coming)), regions)
 
     def _window(self) -> asyncio.Semaphore:
-        is_far = self._asker.vicinity is not None
+        is_far = self._leader_client.vicinity is not None
         return asyncio.Semaphore(self.settings.far_window_chunks if is_far else self.settings.window_chunks)
 
     def _timeout_s(self, node: str) -> float:
         """For one chunk there or back; those of one window share the way."""
-        vicinity, settings = self._asker.vicinity, self.settings
+        topology, settings = self._leader_client.vicinity, self.settings
         return settings.call_timeout_s + (
-            settings.far_window_chunks * vicinity.way_s(node) if vicinity else 0.0
+            settings.far_window_chunks * topology.latency_allowance_s(node) if topology else 0.0
         )
 
-    async def _push_to(self, voter: str, name: bytes, manifest: Manifest, source: Source) -> None:
+    async def _push_to(
+        self, voter: str, name: bytes, manifest: PayloadManifest, source: PayloadSource
+    ) -> None:
         window = self._window()
 
         async def push(number: int) -> None:
             async with window:
                 chunk = await self._in_thread(source.chunk, number)
                 if voter == self._node_id:
-                    await self._take_chunk(name, chunk)
+                    await self._store_chunk(name, chunk)
                 else:
                     await self._calls.call(voter, wire.PUT, name + chunk, timeout_s=self._timeout_s(voter))
 
-        await _all(push(number) for number in range(len(manifest.chunks)))
+        await _run_all(push(number) for number in range(len(manifest.chunks)))
 
     # ---- reading ----------------------------------------------------------------------------------------------
 
-    async def look(self, name: bytes, tenant: str) -> wire.Looked:
+    async def look(self, name: bytes, tenant: str) -> wire.PayloadLocation:
         """What is known of a stored payload of this tenant. Raises NotFound: in the same way, and after the same steps,
         for one that is another's and for one that never was."""
-        is_here = self._coordinator is not None and not self._asker.is_standby()
-        found = self._look_here(name) if is_here else None
+        is_here = self._coordinator is not None and not self._leader_client.is_standby()
+        found = self._lookup_local(name) if is_here else None
         if found is None or not found.view.stored or found.view.tenant != tenant:
-            found = await self._look_elsewhere(name, tenant)
+            found = await self._lookup_remote(name, tenant)
         if found.view.tenant != tenant:
             raise _not_stored(name)
         return found
 
-    async def _look_elsewhere(self, name: bytes, tenant: str) -> wire.Looked:
+    async def _lookup_remote(self, name: bytes, tenant: str) -> wire.PayloadLocation:
         """What is stored never changes: a replica of this region that knows it is as good as the leader."""
-        told = await self._asker.ask_near(wire.LOOK, name)
-        if told is not None and (found := wire.decode_looked(told)).view.tenant == tenant:
+        response = await self._leader_client.call_local_replica(wire.LOOKUP, name)
+        if response is not None and (found := wire.decode_location(response)).view.tenant == tenant:
             return found
-        return wire.decode_looked(await self._ask_leader(wire.LOOK, name))
+        return wire.decode_location(await self._call_leader(wire.LOOKUP, name))
 
     async def read(self, name: bytes, tenant: str) -> AsyncGenerator[bytes, None]:
         """The chunks of a payload of this tenant, from this disk or from others. Raises NotFound, Unavailable."""
-        looked = await self.look(name, tenant)
-        for digest in manifest_from(looked.manifest).chunks:
+        location = await self.look(name, tenant)
+        for digest in decode_manifest(location.manifest).chunks:
             chunk = await self._object_here(digest)
-            yield chunk if chunk is not None else await self._fetch_chunk(name, digest, looked.voters)
+            yield chunk if chunk is not None else await self._fetch_chunk(name, digest, location.voters)
 
     async def use(self, names: Iterable[bytes], tenant: str) -> None:
         """These payloads of a tenant are on this disk, whole, when it returns, and stay until `done_with`. Raises
@@ -416,7 +424,7 @@ class PayloadService:
         for name in names:
             self._in_use[name] = self._in_use.get(name, 0) + 1
         try:
-            await _all(self._bring(name, tenant) for name in names)
+            await _run_all(self._ensure_local(name, tenant) for name in names)
         except BaseException:
             self.done_with(names)
             raise
@@ -430,7 +438,7 @@ class PayloadService:
             else:
                 del self._in_use[name]
 
-    async def _bring(self, name: bytes, tenant: str) -> None:
+    async def _ensure_local(self, name: bytes, tenant: str) -> None:
         while True:
             fetching = self._fetching.get((name, tenant))
             if fetching is None:
@@ -450,12 +458,12 @@ class PayloadService:
         manifest_data = await self._object_here(name, touch=True)
         voters: list[str] = []
         if manifest_data is None:
-            looked = await self.look(name, tenant)
-            manifest_data, voters = looked.manifest, looked.voters
+            location = await self.look(name, tenant)
+            manifest_data, voters = location.manifest, location.voters
             if hashlib.sha256(manifest_data).digest() != name:
                 raise Unavailable(f"another manifest came for payload {name.hex()}")
             await self._in_thread(self.store.put, manifest_data)
-        manifest = manifest_from(manifest_data)
+        manifest = decode_manifest(manifest_data)
         if manifest.tenant != tenant:
             raise _not_stored(name)
         missing = [digest for digest in dict.fromkeys(manifest.chunks) if not self.store.verify(digest)]
@@ -464,17 +472,19 @@ class PayloadService:
         if not voters:
             voters = (await self.look(name, tenant)).voters
         if self._coordinator is None:
-            await self._make_room(manifest.size)
+            await self._evict_for(manifest.size)
         window = self._window()
 
         async def fetch(digest: bytes) -> None:
             async with window:
                 chunk = await self._fetch_chunk(name, digest, voters)
-                if self._asker.vicinity is None or not self.store.verify(digest):  # a relay has kept it
+                if self._leader_client.vicinity is None or not self.store.verify(
+                    digest
+                ):  # a relay has kept it
                     await self._in_thread(self.store.put, chunk)
 
-        async with self._room(len(missing)):
-            await _all(fetch(digest) for digest in missing)
+        async with self._transfer_slot(len(missing)):
+            await _run_all(fetch(digest) for digest in missing)
 
     async def _object_here(self, digest: bytes, *, touch: bool = False) -> bytes | None:
         if not self.store.has(digest):
@@ -488,29 +498,29 @@ class PayloadService:
             return None
 
     async def _fetch_chunk(self, name: bytes, digest: bytes, voters: list[str]) -> bytes:
-        vicinity = self._asker.vicinity
-        if vicinity is None:
+        topology = self._leader_client.vicinity
+        if topology is None:
             return await self._fetch_object(digest, voters)
-        return await self._relaying.chunk(vicinity, wire.RelayCall(name, digest, voters))
+        return await self._relay.chunk(topology, wire.RelayCall(name, digest, voters))
 
-    async def _keep_relayed(self, name: bytes, chunk: bytes) -> None:
-        if self._node_id in self._voters() and not self._asker.is_standby():
-            await self._take_chunk(name, chunk)
+    async def _store_relayed(self, name: bytes, chunk: bytes) -> None:
+        if self._node_id in self._voters() and not self._leader_client.is_standby():
+            await self._store_chunk(name, chunk)
             return
         if self._coordinator is None:
-            await self._make_room(len(chunk))
+            await self._evict_for(len(chunk))
         await self._in_thread(self.store.put, chunk)
 
     async def _fetch_object(self, digest: bytes, voters: list[str]) -> bytes:
         """From the nearest of them; last from another region's witness, and from those that gave no answer lately."""
         others = [voter for voter in voters if voter != self._node_id]
         self._rng.shuffle(others)
-        if (vicinity := self._asker.vicinity) is not None:
-            others = vicinity.distances.nearest_first(others)
-            others.sort(key=lambda id: vicinity.is_witness(id) and vicinity.region_of(id) != vicinity.region)
-            others = list(filter(vicinity.reaches, others)) or ([] if vicinity.cut_off() else others)
+        if (topology := self._leader_client.vicinity) is not None:
+            others = topology.distances.nearest_first(others)
+            others.sort(key=lambda id: topology.is_witness(id) and topology.region_of(id) != topology.region)
+            others = list(filter(topology.reaches, others)) or ([] if topology.cut_off() else others)
         now = self._loop.time()
-        others.sort(key=lambda voter: self._silent.get(voter, now) > now)
+        others.sort(key=lambda voter: self._penalized_until.get(voter, now) > now)
         failures: list[str] = []
         for voter in others:
             try:
@@ -518,27 +528,27 @@ class PayloadService:
             except ThaiyyalError as error:
                 failures.append(error.message)
                 if not isinstance(error, NotFound):
-                    self._silent[voter] = self._loop.time() + _SILENT_S
+                    self._penalized_until[voter] = self._loop.time() + _PENALTY_S
                 continue
-            self._silent.pop(voter, None)
+            self._penalized_until.pop(voter, None)
             if hashlib.sha256(data).digest() == digest:
                 self._counts["fetched_bytes"] += len(data)
                 return data
             failures.append(f"{voter} sent other bytes")
         raise Unavailable(f"no voter gave a piece of a value: {'; '.join(failures) or 'there is no other'}")
 
-    async def _make_room(self, size: int) -> None:
+    async def _evict_for(self, size: int) -> None:
         """On a node without a replica: what was not used for longest goes."""
         if self.store.bytes_stored + size <= self.settings.cache_bytes_max:
             return
-        kept: set[bytes] = set()
+        in_use: set[bytes] = set()
         for name in self._in_use:
             data = await self._object_here(name)
-            kept |= {name, *(manifest_from(data).chunks if data is not None else ())}
+            in_use |= {name, *(decode_manifest(data).chunks if data is not None else ())}
         for entry in await self._in_thread(self.store.oldest):
             if self.store.bytes_stored + size <= self.settings.cache_bytes_max:
                 return
-            if entry.hash not in kept:
+            if entry.hash not in in_use:
                 self.store.delete(entry.hash)
 
     # ---- what others ask --------------------------------------------------------------------------------------
@@ -546,11 +556,11 @@ class PayloadService:
     async def _on_pin(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
         call = _decoded(wire.decode_pin, payload)
-        manifest = Manifest(call.size, call.head, split_hashes(call.chunks), call.tenant)
+        manifest = PayloadManifest(call.size, call.head, split_hashes(call.chunks), call.tenant)
         if manifest.problem:
             raise RequestInvalid(manifest.problem)
         view = await self._coordinator.pin_payload(manifest, call.keep_s)
-        return wire.encode(wire.Pinned(view, sorted(self._voters())))
+        return wire.encode(wire.PinResponse(view, sorted(self._voters())))
 
     async def _on_stored(self, caller: str, payload: bytes) -> bytes:
         assert self._coordinator is not None
@@ -566,28 +576,28 @@ class PayloadService:
         assert self._coordinator is not None
         if not self._coordinator.is_leading:
             raise NotLeader("this node does not lead")
-        return await self.look_here(payload)
+        return await self.serve_lookup(payload)
 
-    async def look_here(self, payload: bytes) -> bytes:
+    async def serve_lookup(self, payload: bytes) -> bytes:
         """What this replica knows of a stored payload, for another node. Raises NotFound."""
-        found = self._look_here(payload)
+        found = self._lookup_local(payload)
         if found is None or not found.view.stored:
             raise _not_stored(payload)
         return wire.encode(found)
 
-    def _look_here(self, name: bytes) -> wire.Looked | None:
+    def _lookup_local(self, name: bytes) -> wire.PayloadLocation | None:
         assert self._coordinator is not None
         row = self._coordinator.payloads.rows.get(name)
         if row is None:
             return None
         view = PayloadView(name, row.size, row.head, row.stored, row.keep_until, row.tenant)
-        return wire.Looked(view, row.manifest.encoded(), sorted(self._voters()))
+        return wire.PayloadLocation(view, row.manifest.encoded(), sorted(self._voters()))
 
     async def _on_put(self, caller: str, payload: bytes) -> bytes:
-        await self._take_chunk(payload[:HASH_BYTES], payload[HASH_BYTES:])
+        await self._store_chunk(payload[:HASH_BYTES], payload[HASH_BYTES:])
         return b""
 
-    async def _take_chunk(self, name: bytes, chunk: bytes) -> None:
+    async def _store_chunk(self, name: bytes, chunk: bytes) -> None:
         """Onto this disk, once the replica here knows the pin."""
         assert self._coordinator is not None
         digest = await self._in_thread(_sha256, chunk)
@@ -616,16 +626,16 @@ class PayloadService:
 
     async def _on_relay(self, caller: str, payload: bytes) -> bytes:
         call = _decoded(wire.decode_relay, payload)
-        if len(call.chunk) != HASH_BYTES or len(call.voters) > _VOTERS_ASKED_MAX:
+        if len(call.chunk) != HASH_BYTES or len(call.voters) > _RELAY_VOTERS_MAX:
             raise RequestInvalid("this is no chunk of a payload, or these are not its voters")
-        return await self._relaying.as_relay(call)
+        return await self._relay.as_relay(call)
 
     # ---- in the background ------------------------------------------------------------------------------------
 
     def _table_changed(self, replaced: bool) -> None:
         if replaced:
             self._scan_wanted = True
-        if self._unfollowed_since is None and self._asker.vicinity is not None:
+        if self._unfollowed_since is None and self._leader_client.vicinity is not None:
             self._unfollowed_since = self._loop.time()
         self._news.set()
         self._wake.set()
@@ -694,7 +704,7 @@ class PayloadService:
             try:
                 row = self._coordinator.payloads.rows.get(name)
                 if row is not None:
-                    await self._bring(name, row.tenant)
+                    await self._ensure_local(name, row.tenant)
             except ThaiyyalError as error:
                 log.debug(
                     "a payload could not be fetched yet",
@@ -741,13 +751,13 @@ class PayloadService:
 
     # ---- the leader -------------------------------------------------------------------------------------------
 
-    async def _ask_leader(
+    async def _call_leader(
         self, method: str, payload: bytes, *, final: tuple[type[ThaiyyalError], ...] = ()
     ) -> bytes:
         """The leader's answer, whoever leads; asked again for `leader_wait_s`. Then Unavailable, whether or not it had
         an effect: it may be asked once more."""
         try:
-            return await self._asker.ask(
+            return await self._leader_client.call(
                 method, payload, patience_s=self.settings.leader_wait_s, repeatable=True, final=final
             )
         except (NotLeader, OutcomeUnknown) as error:
@@ -774,7 +784,7 @@ def _decoded(decode: Callable[[bytes], T], payload: bytes) -> T:
         raise Unavailable(f"a call about payloads could not be read: {error}") from None
 
 
-async def _all(works: Iterable[Awaitable[None]]) -> None:
+async def _run_all(works: Iterable[Awaitable[None]]) -> None:
     """All of them; the first error cancels the others and is raised as it is."""
     tasks = [asyncio.ensure_future(work) for work in works]
     if not tasks:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Protocol
 
-from node.values.references import CHUNK_BYTES, Manifest, chunks_of, manifest_of
+from node.values.references import CHUNK_BYTES, PayloadManifest, count_chunks, manifest_of
 
 
-class Source(Protocol):
+class PayloadSource(Protocol):
     """Both methods block."""
 
-    def manifest(self) -> Manifest:
+    def manifest(self) -> PayloadManifest:
         """Of the whole value."""
         ...
 
@@ -26,9 +26,9 @@ class BytesSource:
     def __init__(self, data: bytes) -> None:
         self._data = data
 
-    def manifest(self) -> Manifest:
+    def manifest(self) -> PayloadManifest:
         """See Source."""
-        return manifest_of(self.chunk(number) for number in range(chunks_of(len(self._data))))
+        return manifest_of(self.chunk(number) for number in range(count_chunks(len(self._data))))
 
     def chunk(self, number: int) -> bytes:
         """See Source."""
@@ -41,9 +41,9 @@ class FileSource:
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    def manifest(self) -> Manifest:
+    def manifest(self) -> PayloadManifest:
         """See Source."""
-        count = chunks_of(self._path.stat().st_size)
+        count = count_chunks(self._path.stat().st_size)
         return manifest_of(self.chunk(number) for number in range(count))
 
     def chunk(self, number: int) -> bytes:

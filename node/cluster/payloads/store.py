@@ -108,13 +108,13 @@ class ObjectStore:
             raise ValueError(f"an object has up to {OBJECT_BYTES_MAX} bytes, not {len(data)}")
         digest = hashlib.sha256(data).digest()
         path = self._path(digest)
-        self._check_room(len(data))
-        beside = self._partial / f"{digest.hex()[:16]}-{secrets.token_hex(8)}"
+        self._check_space(len(data))
+        temporary = self._partial / f"{digest.hex()[:16]}-{secrets.token_hex(8)}"
         try:
-            self._write(beside, path, data)
+            self._write(temporary, path, data)
         except OSError as error:
             with contextlib.suppress(OSError):
-                beside.unlink(missing_ok=True)
+                temporary.unlink(missing_ok=True)
             if error.errno in _FULL:
                 raise StorageFull(f"the disk of {self._objects} is full") from error
             raise
@@ -124,7 +124,7 @@ class ObjectStore:
                 self._bytes += len(data)
         return digest
 
-    def _check_room(self, size: int) -> None:
+    def _check_space(self, size: int) -> None:
         if self._bytes + size > self._bytes_max:
             raise StorageFull(
                 f"payloads take {self._bytes} bytes of {self._objects} (limit {self._bytes_max}); nothing was stored"
@@ -145,8 +145,8 @@ class ObjectStore:
                 _share(path, readers, 0o640)
             _share(folder, readers, 0o710)
 
-    def _write(self, beside: Path, path: Path, data: bytes) -> None:
-        descriptor = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    def _write(self, temporary: Path, path: Path, data: bytes) -> None:
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             view = memoryview(data)
             while view:
@@ -161,7 +161,7 @@ class ObjectStore:
         path.parent.mkdir(mode=0o700, exist_ok=True)
         if fresh and self._readers is not None:
             _share(path.parent, self._readers, 0o710)
-        os.replace(beside, path)
+        os.replace(temporary, path)
         if self._sync:
             _sync_directory(path.parent)
             if fresh:

@@ -8,11 +8,11 @@ import msgspec
 from msgspec import Struct
 
 from node.caller import DEFAULT_TENANT
-from node.coordinator.state.payloads import PayloadView
+from node.coordinator.state.resources.payloads import PayloadView
 
 PIN: Final = "payloads.pin"  # of the leader
 STORED: Final = "payloads.stored"  # of the leader
-LOOK: Final = "payloads.look"  # of a node with a replica; the payload is a hash, the answer a Looked
+LOOKUP: Final = "payloads.look"  # of a node with a replica; the payload is a hash, the answer a Looked
 PUT: Final = "payloads.put"  # the payload's hash, then a chunk
 GET: Final = "payloads.get"  # an object's hash; the answer is the object
 RELAY: Final = "payloads.relay"  # of a node of the same region: a RelayCall; the answer is the chunk
@@ -28,7 +28,7 @@ class PinCall(Struct, array_like=True, frozen=True):
     tenant: str = DEFAULT_TENANT
 
 
-class Pinned(Struct, array_like=True, frozen=True):
+class PinResponse(Struct, array_like=True, frozen=True):
     """`voters`: who is to have the chunks."""
 
     view: PayloadView
@@ -43,7 +43,7 @@ class StoredCall(Struct, array_like=True, frozen=True):
     holders: list[str]
 
 
-class Looked(Struct, array_like=True, frozen=True):
+class PayloadLocation(Struct, array_like=True, frozen=True):
     """A payload and where it is."""
 
     view: PayloadView
@@ -61,8 +61,8 @@ class RelayCall(Struct, array_like=True, frozen=True):
 
 encode: Final = msgspec.msgpack.Encoder().encode
 decode_pin: Final = msgspec.msgpack.Decoder(PinCall).decode
-decode_pinned: Final = msgspec.msgpack.Decoder(Pinned).decode
+decode_pinned: Final = msgspec.msgpack.Decoder(PinResponse).decode
 decode_stored: Final = msgspec.msgpack.Decoder(StoredCall).decode
 decode_view: Final = msgspec.msgpack.Decoder(PayloadView).decode
 decode_relay: Final = msgspec.msgpack.Decoder(RelayCall).decode
-decode_looked: Final = msgspec.msgpack.Decoder(Looked).decode
+decode_location: Final = msgspec.msgpack.Decoder(PayloadLocation).decode

@@ -12,17 +12,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from node.coordinator.audit_log.index import ENDS, INDEX, RECORDS, STAMP
-from node.coordinator.state.audit_segments import Segment
+from node.coordinator.audit_log.index import INDEX, RECORDS, STAMP, SUFFIXES
+from node.coordinator.state.audit.audit_segments import AuditSegment
 from node.identity.identity import sync_directory
 
 FOLDER: Final = "audit"
-FILE_NAME: Final = re.compile(rf"([0-9]{{10}}-[0-9a-f]{{16}})({'|'.join(map(re.escape, ENDS))})")
+FILE_NAME: Final = re.compile(rf"([0-9]{{10}}-[0-9a-f]{{16}})({'|'.join(map(re.escape, SUFFIXES))})")
 _DRAFT: Final = ".part"
 
 
 @dataclass(frozen=True, slots=True)
-class Drafts:
+class SegmentDrafts:
     """The files of a segment while they are written."""
 
     records: BinaryIO
@@ -57,16 +57,16 @@ class SegmentFiles:
         """Of the segments that have any file here."""
         return {file.partition(".")[0] for file in self._sizes}
 
-    def has(self, segment: Segment) -> bool:
+    def has(self, segment: AuditSegment) -> bool:
         """Its records and their index, as far as is known."""
         name = segment.name
         return name + RECORDS in self._sizes and name + INDEX in self._sizes and name not in self.damaged
 
-    def has_stamp(self, segment: Segment) -> bool:
+    def has_stamp(self, segment: AuditSegment) -> bool:
         """Its time stamp."""
         return segment.name + STAMP in self._sizes
 
-    async def piece(self, segment: Segment, end: str, start: int, size: int) -> bytes | None:
+    async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
         """See Source."""
         return await self.piece_of(segment.name + end, start, size)
 
@@ -81,23 +81,23 @@ class SegmentFiles:
             return None
 
     @contextlib.contextmanager
-    def drafts(self) -> Iterator[Drafts]:
+    def drafts(self) -> Iterator[SegmentDrafts]:
         """Two new files, which are removed at the end unless they were kept. Raises OSError."""
         with _draft(self.folder) as records, _draft(self.folder) as index:
-            yield Drafts(records, index)
+            yield SegmentDrafts(records, index)
 
-    async def keep(self, segment: Segment, drafts: Drafts) -> None:
+    async def store(self, segment: AuditSegment, drafts: SegmentDrafts) -> None:
         """They are this segment, durably. Raises OSError."""
-        await self._keep({segment.name + RECORDS: drafts.records, segment.name + INDEX: drafts.index})
+        await self._store({segment.name + RECORDS: drafts.records, segment.name + INDEX: drafts.index})
         self.damaged.discard(segment.name)
 
-    async def keep_stamp(self, segment: Segment, stamp: bytes) -> None:
+    async def store_stamp(self, segment: AuditSegment, stamp: bytes) -> None:
         """Raises OSError."""
         with _draft(self.folder) as draft:
             draft.write(stamp)
-            await self._keep({segment.name + STAMP: draft})
+            await self._store({segment.name + STAMP: draft})
 
-    async def _keep(self, drafts: dict[str, BinaryIO]) -> None:
+    async def _store(self, drafts: dict[str, BinaryIO]) -> None:
         def work() -> dict[str, int]:
             for file, draft in drafts.items():
                 draft.flush()
@@ -113,7 +113,7 @@ class SegmentFiles:
     async def remove(self, names: Iterable[str]) -> None:
         """All files of these segments. Raises OSError."""
         for name in names:
-            for file in [name + end for end in ENDS if name + end in self._sizes]:
+            for file in [name + end for end in SUFFIXES if name + end in self._sizes]:
                 await asyncio.to_thread((self.folder / file).unlink, missing_ok=True)
                 self._count(file, None)
             self.damaged.discard(name)

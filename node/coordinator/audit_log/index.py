@@ -21,13 +21,13 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.audit_log.wanted import Wanted
-from node.coordinator.state.audit_segments import RECORDS_MAX
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.state.audit.audit_segments import RECORDS_MAX
 
 RECORDS: Final = ".jsonl.gz"
 INDEX: Final = ".index"
 STAMP: Final = ".tsr"
-ENDS: Final = (RECORDS, INDEX, STAMP)
+SUFFIXES: Final = (RECORDS, INDEX, STAMP)
 
 BLOCK_RECORDS: Final = 4096
 """A power of two: a block is a subtree of the segment's Merkle tree."""
@@ -42,14 +42,14 @@ GZIP: Final = 31
 _MAGIC: Final = b"THAIYYAL-INDEX-1"
 _FIXED: Final = struct.Struct("<16sHI")
 _OTHERS: Final = "\n"  # no name has it
-_MARK_BYTES: Final = 4
+_FINGERPRINT_BYTES: Final = 4
 
 
-class Damaged(Exception):
+class SegmentDamaged(Exception):
     """A copy of a segment is not what the cluster has cut."""
 
 
-class Block(Struct, array_like=True, frozen=True, gc=False):
+class SegmentBlock(Struct, array_like=True, frozen=True, gc=False):
     """`BLOCK_RECORDS` records, or the rest."""
 
     since: int
@@ -60,10 +60,10 @@ class Block(Struct, array_like=True, frozen=True, gc=False):
     digest: bytes
 
 
-class Head(Struct, array_like=True, frozen=True):
+class SegmentIndexHead(Struct, array_like=True, frozen=True):
     """A set of blocks is a number with a bit for each, little-endian."""
 
-    blocks: list[Block]
+    blocks: list[SegmentBlock]
     callers: dict[str, bytes]
     actions: dict[str, bytes]
     tenants: dict[str, bytes]
@@ -71,46 +71,46 @@ class Head(Struct, array_like=True, frozen=True):
     buckets: list[tuple[int, bytes]]  # size, digest
 
 
-class Index:
+class SegmentIndex:
     """All of an index but its buckets."""
 
     def __init__(self, front: bytes, digest: bytes) -> None:
         """`front`: the file up to `front_size`, or more. Raises Damaged."""
         begin, end = _head_at(front)
         if sha256(front[begin:end]).digest() != digest:
-            raise Damaged("its index is not the one that the cluster knows")
-        self.head = msgspec.msgpack.decode(front[begin:end], type=Head)
+            raise SegmentDamaged("its index is not the one that the cluster knows")
+        self.head = msgspec.msgpack.decode(front[begin:end], type=SegmentIndexHead)
         if begin != _FIXED.size + 8 * (len(self.head.blocks) + 1):
-            raise Damaged("its index has another number of blocks than it says")
+            raise SegmentDamaged("its index has another number of blocks than it says")
         self.offsets: Sequence[int] = struct.unpack_from(f"<{len(self.head.blocks) + 1}Q", front, _FIXED.size)
         spans = zip(self.head.blocks, self.offsets, self.offsets[1:], strict=False)
         if self.offsets[0] or any(not 0 < end - start <= 2 * block.size + 99 for block, start, end in spans):
-            raise Damaged("its index has blocks where none can be")
+            raise SegmentDamaged("its index has blocks where none can be")
         self.buckets = list(accumulate([size for size, _ in self.head.buckets], initial=end))
         """Where each begins, and the file ends."""
 
-    def blocks_with(self, wanted: Wanted) -> list[int]:
+    def blocks_with(self, criteria: AuditRecordFilter) -> list[int]:
         """Those that may have such records, oldest first; not yet by their target."""
         head, found = self.head, -1
-        if wanted.who:
-            found &= _among(head.callers, [name for name in head.callers if wanted.who in name])
-        if wanted.actions:
-            found &= _among(head.actions, wanted.actions)
-        if wanted.tenant is not None:
-            found &= _among(head.tenants, [wanted.tenant])
-        if wanted.refused:
+        if criteria.who:
+            found &= _blocks_of_names(head.callers, [name for name in head.callers if criteria.who in name])
+        if criteria.actions:
+            found &= _blocks_of_names(head.actions, criteria.actions)
+        if criteria.tenant is not None:
+            found &= _blocks_of_names(head.tenants, [criteria.tenant])
+        if criteria.refused:
             found &= int.from_bytes(head.refused, "little")
         blocks = enumerate(head.blocks)
-        return [at for at, block in blocks if found >> at & 1 and wanted.overlaps(block.since, block.until)]
+        return [at for at, block in blocks if found >> at & 1 and criteria.overlaps(block.since, block.until)]
 
     def bucket_of(self, target: str) -> int:
         """The one that has its mark."""
-        return mark_of(target)[0] % len(self.head.buckets)
+        return target_fingerprint(target)[0] % len(self.head.buckets)
 
     def check_bucket(self, at: int, bucket: bytes) -> None:
         """Raises Damaged."""
         if _bucket_digest(bucket) != self.head.buckets[at][1]:
-            raise Damaged("the targets in its index are not those that the cluster knows")
+            raise SegmentDamaged("the targets in its index are not those that the cluster knows")
 
     def lines_of(self, at: int, packed: bytes) -> bytes:
         """Of a block. Raises Damaged."""
@@ -118,9 +118,9 @@ class Index:
         try:
             lines = inflating.decompress(packed, block.size + 1)
         except zlib.error as error:
-            raise Damaged(f"block {at + 1} of its records cannot be unpacked") from error
+            raise SegmentDamaged(f"block {at + 1} of its records cannot be unpacked") from error
         if not inflating.eof or inflating.unused_data or sha256(lines).digest() != block.digest:
-            raise Damaged(f"block {at + 1} of its records is not the one that the cluster knows")
+            raise SegmentDamaged(f"block {at + 1} of its records is not the one that the cluster knows")
         return lines
 
 
@@ -131,10 +131,10 @@ def front_size(begin: bytes) -> int:
 
 def _head_at(front: bytes) -> tuple[int, int]:
     if len(front) < _FIXED.size:
-        raise Damaged("its index is cut off")
+        raise SegmentDamaged("its index is cut off")
     magic, blocks, size = _FIXED.unpack_from(front)
     if magic != _MAGIC or blocks > BLOCKS_MAX or size > HEAD_BYTES_MAX:
-        raise Damaged("its index does not begin like one")
+        raise SegmentDamaged("its index does not begin like one")
     begin = _FIXED.size + 8 * (blocks + 1)
     return begin, begin + size
 
@@ -144,29 +144,29 @@ def with_offsets(index: bytes, offsets: Sequence[int]) -> bytes:
     return index[: _FIXED.size] + struct.pack(f"<{len(offsets)}Q", *offsets) + index[_head_at(index)[0] :]
 
 
-def mark_of(target: str) -> bytes:
+def target_fingerprint(target: str) -> bytes:
     """A byte that chooses the bucket, and what stands for the target there."""
-    return sha256(target.encode()).digest()[: 1 + _MARK_BYTES]
+    return sha256(target.encode()).digest()[: 1 + _FINGERPRINT_BYTES]
 
 
 def blocks_in(bucket: bytes, target: str) -> set[int]:
     """Those that may have this target."""
-    mark, found, at = mark_of(target)[1:], set(), -1
-    while (at := bucket.find(mark, at + 1)) >= 0:
-        if at % (_MARK_BYTES + 1) == 0:
-            found.add(bucket[at + _MARK_BYTES])
+    fingerprint, found, at = target_fingerprint(target)[1:], set(), -1
+    while (at := bucket.find(fingerprint, at + 1)) >= 0:
+        if at % (_FINGERPRINT_BYTES + 1) == 0:
+            found.add(bucket[at + _FINGERPRINT_BYTES])
     return found
 
 
-def note_names(known: dict[str, int], names: Iterable[str], block: int) -> None:
+def add_names(known: dict[str, int], names: Iterable[str], block: int) -> None:
     """These are in this block."""
     for name in sorted(names):
         key = name if name in known or len(known) < NAMES_MAX else _OTHERS
         known[key] = known.get(key, 0) | 1 << block
 
 
-def written(
-    blocks: list[Block],
+def encode_index(
+    blocks: list[SegmentBlock],
     offsets: Sequence[int],
     names: Sequence[Mapping[str, int]],
     refused: int,
@@ -175,7 +175,9 @@ def written(
     """(the file, its digest). `names`: callers, actions, tenants."""
     callers, actions, tenants = ({name: _bits(each[name]) for name in sorted(each)} for each in names)
     digests = [(len(bucket), _bucket_digest(bucket)) for bucket in buckets]
-    head = msgspec.msgpack.encode(Head(blocks, callers, actions, tenants, _bits(refused), digests))
+    head = msgspec.msgpack.encode(
+        SegmentIndexHead(blocks, callers, actions, tenants, _bits(refused), digests)
+    )
     front = _FIXED.pack(_MAGIC, len(blocks), len(head)) + struct.pack(f"<{len(offsets)}Q", *offsets)
     return b"".join([front, head, *buckets]), sha256(head).digest()
 
@@ -184,7 +186,7 @@ def _bits(blocks: int) -> bytes:
     return blocks.to_bytes((blocks.bit_length() + 7) // 8, "little")
 
 
-def _among(known: Mapping[str, bytes], names: Iterable[str]) -> int:
+def _blocks_of_names(known: Mapping[str, bytes], names: Iterable[str]) -> int:
     found = 0
     for name in (*names, _OTHERS):
         found |= int.from_bytes(known.get(name, b""), "little")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
-from node.coordinator.state.audit_chain import HASH_BYTES
+from node.coordinator.state.audit.audit_chain import HASH_BYTES
 
 
 def leaves_of(texts: Sequence[bytes]) -> list[bytes]:
@@ -16,7 +16,7 @@ def leaves_of(texts: Sequence[bytes]) -> list[bytes]:
 def root_of(hashes: Sequence[bytes]) -> bytes:
     """Of leaves, or of the roots of trees of one size that is a power of two; the last of these may be smaller."""
     while len(hashes) > 1:
-        hashes = _above(hashes)
+        hashes = _parent_level(hashes)
     return hashes[0] if hashes else sha256().digest()
 
 
@@ -26,11 +26,11 @@ def path_of(hashes: Sequence[bytes], index: int) -> list[bytes]:
     while len(hashes) > 1:
         if index ^ 1 < len(hashes):
             path.append(hashes[index ^ 1])
-        hashes, index = _above(hashes), index // 2
+        hashes, index = _parent_level(hashes), index // 2
     return path
 
 
-def leads_to(root: bytes, leaf: bytes, index: int, size: int, path: Sequence[bytes]) -> bool:
+def verify_inclusion(root: bytes, leaf: bytes, index: int, size: int, path: Sequence[bytes]) -> bool:
     """Is this leaf number `index`, from 0, of the tree of `size` leaves with this root?"""
     if not 0 <= index < size or any(len(each) != HASH_BYTES for each in (leaf, *path)):
         return False
@@ -45,7 +45,7 @@ def leads_to(root: bytes, leaf: bytes, index: int, size: int, path: Sequence[byt
     return not left and leaf == root
 
 
-def _above(hashes: Sequence[bytes]) -> list[bytes]:
+def _parent_level(hashes: Sequence[bytes]) -> list[bytes]:
     """The next level. One without a neighbour goes up as it is."""
     pairs = zip(hashes[::2], hashes[1::2], strict=False)
     level = [sha256(b"\1" + left + right).digest() for left, right in pairs]

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from node.coordinator.replay.answers import Changed
-from node.coordinator.replay.ledger import Path, Round
-from node.coordinator.replay.sight import Place, Sight
-from node.values.references import find
-from workflow import codec
-from workflow.level2.plan import ITEM
-from workflow.values import Value
+from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
+from node.coordinator.replay.ledger import LoopRound, Path
+from node.coordinator.replay.responses import ValueChange
+from node.language import codec
+from node.language.v2.plan import ITEM
+from node.language.values import Value
+from node.values.references import find_references
 
 CHANGED_MAX: Final = 50
 COMPARED_BYTES_MAX: Final = 1024 * 1024
@@ -34,79 +34,91 @@ def field_name(of: str, field: str) -> str:
     return f"{of}.{field}" if _NAME.fullmatch(field) else f"{of}[{json.dumps(field, ensure_ascii=False)}]"
 
 
-def changes_at(sight: Sight, seq: int) -> tuple[list[Changed], bool]:
+def changes_at(inspector: ExecutionInspector, seq: int) -> tuple[list[ValueChange], bool]:
     """Since the event before, and whether there is more."""
-    found = list(islice(_changes(sight, seq), CHANGED_MAX + 1))
-    return found[:CHANGED_MAX], len(found) > CHANGED_MAX or len(sight.ledger.news.get(seq, ())) > _RESULTS_MAX
+    found = list(islice(_changes(inspector, seq), CHANGED_MAX + 1))
+    return found[:CHANGED_MAX], len(found) > CHANGED_MAX or len(
+        inspector.ledger.results_by_event.get(seq, ())
+    ) > _RESULTS_MAX
 
 
-def _changes(sight: Sight, seq: int) -> Iterator[Changed]:
-    ledger = sight.ledger
-    for round, result in ledger.news.get(seq, [])[:_RESULTS_MAX]:
+def _changes(inspector: ExecutionInspector, seq: int) -> Iterator[ValueChange]:
+    ledger = inspector.ledger
+    for round, result in ledger.results_by_event.get(seq, [])[:_RESULTS_MAX]:
         before = ledger.result(round, result.step, seq - 1)
-        for other in _rounds_before(sight, round, seq) if before is None else ():
+        for other in _rounds_before(inspector, round, seq) if before is None else ():
             if (before := ledger.result(other, result.step, seq)) is not None:
                 break
         name = field_name("node", result.step)
-        yield from _of_stored(
-            sight, name, result.path, before.value if before else None, result.value or None
+        yield from _diff_encoded(
+            inspector, name, result.path, before.value if before else None, result.value or None
         )
     if seq == 1:
         return
-    place = sight.find(seq, None, None)
-    assert place is not None, "an event has its place"
-    yield from _of_place(sight, place)
-    now, then = Place(seq, None), Place(seq - 1, None)
-    if sight.base(seq).record.context != sight.base(seq - 1).record.context:
-        yield from _of(sight, "inputs", (), sight.first_state(seq - 1).inputs, sight.first_state(seq).inputs)
-    if sight.write(now) is not sight.write(then):
-        old, new = sight.shared(then).state, sight.shared(now).state
-        yield from _of(sight, "variables", (), old.variables, new.variables)
-        yield from _of(sight, "context", (), old.context, new.context)
+    position = inspector.find(seq, None, None)
+    assert position is not None, "an event has its place"
+    yield from _item_and_input_changes(inspector, position)
+    now, then = ExecutionPosition(seq, None), ExecutionPosition(seq - 1, None)
+    if inspector.base(seq).record.context != inspector.base(seq - 1).record.context:
+        yield from _diff_values(
+            inspector,
+            "inputs",
+            (),
+            inspector.initial_state(seq - 1).inputs,
+            inspector.initial_state(seq).inputs,
+        )
+    if inspector.write(now) is not inspector.write(then):
+        old, new = inspector.shared(then).state, inspector.shared(now).state
+        yield from _diff_values(inspector, "variables", (), old.variables, new.variables)
+        yield from _diff_values(inspector, "context", (), old.context, new.context)
 
 
-def _of_place(sight: Sight, place: Place) -> Iterator[Changed]:
+def _item_and_input_changes(
+    inspector: ExecutionInspector, position: ExecutionPosition
+) -> Iterator[ValueChange]:
     """The item of a round that begins, and an input that is edited."""
-    seq, round = place.seq, place.round
+    seq, round = position.seq, position.round
     if round is not None and round.began == seq and round.item is not None:
-        other = next((each for each in _rounds_before(sight, round, seq) if each.item is not None), None)
-        before = None if other is None else sight.item(Place(seq, other))
-        yield from _of_stored(sight, "item", round.path, before, sight.item(place))
-    edit, earlier = sight.edit(place), place._replace(seq=seq - 1)
+        other = next((each for each in _rounds_before(inspector, round, seq) if each.item is not None), None)
+        before = None if other is None else inspector.item(ExecutionPosition(seq, other))
+        yield from _diff_encoded(inspector, "item", round.path, before, inspector.item(position))
+    edit, earlier = inspector.edit(position), position._replace(seq=seq - 1)
     if edit is not None and edit.seq == seq:
-        before = sight.item(earlier) if edit.source == ITEM else sight.encoded(earlier, edit.source)
-        yield from _of_stored(sight, "input", place.path, before, edit.value)
+        before = inspector.item(earlier) if edit.source == ITEM else inspector.encoded(earlier, edit.source)
+        yield from _diff_encoded(inspector, "input", position.path, before, edit.value)
 
 
-def _rounds_before(sight: Sight, round: Round | None, seq: int) -> Iterator[Round]:
+def _rounds_before(inspector: ExecutionInspector, round: LoopRound | None, seq: int) -> Iterator[LoopRound]:
     if round is None:
         return
-    *around, index = round.path
+    *outer_path, index = round.path
     for earlier in range(index - 1, max(index - 1 - _ROUNDS_BACK_MAX, -1), -1):
-        found = sight.ledger.round(round.loop, (*around, earlier), seq)
+        found = inspector.ledger.round(round.loop, (*outer_path, earlier), seq)
         if found is not None:
             yield found
 
 
-def _of_stored(
-    sight: Sight, name: str, path: Path, before: bytes | None, after: bytes | None
-) -> Iterator[Changed]:
+def _diff_encoded(
+    inspector: ExecutionInspector, name: str, path: Path, before: bytes | None, after: bytes | None
+) -> Iterator[ValueChange]:
     if before == after:
         return
     if before is None or after is None or max(_size(before), _size(after)) > COMPARED_BYTES_MAX:
-        yield Changed(name, path, before, after)
+        yield ValueChange(name, path, before, after)
     else:
-        yield from _of(sight, name, path, sight.opened(before), sight.opened(after))
+        yield from _diff_values(inspector, name, path, inspector.decrypt(before), inspector.decrypt(after))
 
 
 def _size(encoded: bytes) -> int:
-    return len(encoded) + sum([reference.size for reference in find(encoded)])
+    return len(encoded) + sum([reference.size for reference in find_references(encoded)])
 
 
-def _of(sight: Sight, name: str, path: Path, before: Value, after: Value) -> Iterator[Changed]:
+def _diff_values(
+    inspector: ExecutionInspector, name: str, path: Path, before: Value, after: Value
+) -> Iterator[ValueChange]:
     for field, *values in _differences(name, before, after, _DEPTH_MAX):
-        old, new = [None if value is _NONE else sight.shown(value) for value in values]
-        yield Changed(field, path, old, new)
+        old, new = [None if value is _NONE else inspector.encode_for_response(value) for value in values]
+        yield ValueChange(field, path, old, new)
 
 
 def _differences(name: str, before: Value, after: Value, depth: int) -> Iterator[tuple[str, Value, Value]]:

@@ -12,13 +12,13 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar, get_args
 from msgspec import Struct
 
 from node.coordinator.replay.timeline import Timeline
-from workflow.plan import Plan
-from workflow.values import Value
+from node.language.plan import Plan
+from node.language.values import Value
 
 A = TypeVar("A")
 
 
-class Reading(Protocol):
+class RecordingReader(Protocol):
     """What one job may use. Calls may wait for the node; they raise errors of node/errors.py."""
 
     masked: set[str]
@@ -31,21 +31,21 @@ class Reading(Protocol):
     def plan(self, payload: bytes) -> Plan:
         """A definition, compiled. Nothing of it is run but expressions and the built-in steps that only compute."""
 
-    def opened(self, encoded: bytes) -> Value:
+    def decrypt(self, encoded: bytes) -> Value:
         """A value as the caller may see it: unsealed, with its payloads, and with its mask, a text, in the place of
         what is marked and not for them. Nothing that is made of it may be kept for another job."""
 
-    def opened_text(self, text: str) -> str:
+    def decrypt_text(self, text: str) -> str:
         """The same of the text of an error."""
 
-    def withhold_marked(self) -> None:
+    def mask_all_classified(self) -> None:
         """Before anything is opened: what is marked gives its mask, whatever the caller may see."""
 
-    def sealed(self, value: Value) -> bytes:
+    def encrypt(self, value: Value) -> bytes:
         """One that was computed, for an answer: on its way it is sealed, if anything was that this job has opened."""
 
 
-class Job(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
+class RecordingJob(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
     """About one execution. Values in answers are encoded, and sealed as they are stored: their fields say so
     (node/values/fields.py)."""
 
@@ -55,12 +55,12 @@ class Job(Struct, Generic[A], frozen=True, tag=True, tag_field="job"):
     """What to do if it is too much, where that is not to ask for less of a value."""
     id: str
 
-    def answer(self, reading: Reading) -> A:
+    def execute(self, reader: RecordingReader) -> A:
         """Raises errors of node/errors.py."""
         raise NotImplementedError
 
 
-def answer_of(kind: type[Job[Any]]) -> Any:
+def job_result_type(kind: type[RecordingJob[Any]]) -> Any:
     """The type of its answer."""
     [answer] = get_args(kind.__orig_bases__[0])  # type: ignore[attr-defined]
     return answer

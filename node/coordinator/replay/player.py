@@ -10,51 +10,52 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.replay.source import AnyMove
-from node.coordinator.run import breakpoints, children, limits, loops, operators
 from node.coordinator.run import commands as c
-from node.coordinator.run import moves as m
+from node.coordinator.run.interventions import breakpoints, operator_actions
+from node.coordinator.run.lifecycle import children, limits, loops
+from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.active_time import update_stopwatch
 from node.coordinator.state.commands import Command
-from node.coordinator.state.deadletters import DeadLetter
-from node.coordinator.state.effects import Ready, no_effects
-from node.coordinator.state.journal import Entry, Kind, timings_of
-from node.coordinator.state.payloads import Payloads
-from node.coordinator.state.program import Program
-from node.coordinator.state.recordings import Rules
-from node.coordinator.state.starter import Starter
+from node.coordinator.state.cost.usage import decode_usage
+from node.coordinator.state.effects import ReadyAttempt, no_effects
+from node.coordinator.state.executions.active_time import update_stopwatch
+from node.coordinator.state.executions.deadletters import DeadLetter
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, timings_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import RecordedRules
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.resources.payloads import PayloadTable
 from node.coordinator.state.state import (
     Attempt,
-    Body,
-    Definition,
     Execution,
-    Phase,
+    LoopBody,
     Scope,
+    SegmentPhase,
     Stage,
     State,
+    StoredDefinition,
     decode_execution,
     encode_execution,
     scope_at,
 )
-from node.coordinator.state.usage import decode_usage
-from node.values.references import ReferenceInvalid, find
-from workflow.messages import SegmentResult, Spawn, StepError, Task
+from node.language.messages import SegmentResult, Spawn, StepError, Task
+from node.values.references import ReferenceInvalid, find_references
 
 
-class Unfit(Exception):
+class MoveNotApplicable(Exception):
     """A move finds nothing to move: the rule of this version has led elsewhere."""
 
 
-class Base(NamedTuple):
+class MoveBase(NamedTuple):
     """What moves lean on: a record with all its values, and its definition."""
 
     record: Execution
-    definition: Definition
+    definition: StoredDefinition
 
 
-class Ran(NamedTuple):
+class AcceptedReport(NamedTuple):
     """A report that counted. `task` is made anew as the report comes: only `state` may have been another when it was
     handed out."""
 
@@ -63,19 +64,19 @@ class Ran(NamedTuple):
     node: str | None
 
 
-class Closed(NamedTuple):
+class ClosedSegment(NamedTuple):
     """A segment is done, or has failed. `outputs`: by step; one that has none was skipped within the task. `live` and
     `by_default` are as `run/resolving.py` has them."""
 
     segment: int
     path: tuple[int, ...]
-    phase: Phase
+    phase: SegmentPhase
     outputs: dict[int, bytes]
     live: frozenset[int] = frozenset()
     by_default: bool = True
 
 
-class LoopBegun(NamedTuple):
+class LoopStarted(NamedTuple):
     """For the first time, or anew. `kept`: the rounds of an earlier try that still count; None: all."""
 
     segment: int
@@ -83,7 +84,7 @@ class LoopBegun(NamedTuple):
     kept: frozenset[int] | None
 
 
-class RoundBegun(NamedTuple):
+class RoundStarted(NamedTuple):
     """Of a loop or a reminder. `outputs`: what it goes on from; None: it begins with nothing."""
 
     body: int
@@ -97,10 +98,10 @@ class RoundEnded(NamedTuple):
 
     body: int
     path: tuple[int, ...]
-    is_well: bool
+    succeeded: bool
 
 
-class Redriven(NamedTuple):
+class DeadLetterRedriven(NamedTuple):
     """A dead letter goes again. `edited`: with this in the place of its input."""
 
     segment: int
@@ -108,7 +109,7 @@ class Redriven(NamedTuple):
     edited: bytes | None
 
 
-class Edited(NamedTuple):
+class InputEdited(NamedTuple):
     """A step that was held at a breakpoint goes on with this in the place of its input."""
 
     step: str
@@ -116,39 +117,39 @@ class Edited(NamedTuple):
     value: bytes
 
 
-Passed = LoopBegun | RoundBegun | RoundEnded | Redriven | Edited
+ScopeChange = LoopStarted | RoundStarted | RoundEnded | DeadLetterRedriven | InputEdited
 
 
-class Seen(NamedTuple):
+class MoveObservations(NamedTuple):
     """What a move has shown on its way that the execution may not keep."""
 
-    ran: Ran | None
-    closed: list[Closed]
-    passed: list[Passed]
+    ran: AcceptedReport | None
+    closed: list[ClosedSegment]
+    scope_changes: list[ScopeChange]
 
 
-class Checkpoint(NamedTuple):
+class PlayerCheckpoint(NamedTuple):
     """A player between two moves. `journal` only grows, or is replaced by another list: so it is shared."""
 
     record: bytes
-    journal: list[Entry]
+    journal: list[JournalEntry]
     entries: int
-    letters: list[DeadLetter]
-    rules: Rules
+    dead_letters: list[DeadLetter]
+    rules: RecordedRules
 
 
-class _PayloadsOfThen(Payloads):
+class _RecordedPayloads(PayloadTable):
     """Those that the execution came to name were there; what was missing is among the answers of `outside`."""
 
     __slots__ = ("named",)
     named: Collection[bytes]
 
-    def unknown(self, tenant: str, *values: bytes | None) -> str:
+    def reference_problem(self, tenant: str, *values: bytes | None) -> str:
         return ""
 
-    def refer(self, tenant: str, known: dict[bytes, None], value: bytes) -> None:
+    def add_references(self, tenant: str, known: dict[bytes, None], value: bytes) -> None:
         try:
-            known.update({each.hash: None for each in find(value) if each.hash in self.named})
+            known.update({each.hash: None for each in find_references(value) if each.hash in self.named})
         except ReferenceInvalid:
             return
 
@@ -156,15 +157,15 @@ class _PayloadsOfThen(Payloads):
         """Nobody counts them."""
 
 
-class _Again(Transition):
+class _ReplayTransition(Transition):
     """One move being applied again."""
 
-    __slots__ = ("closed", "is_touched", "passed", "reopened", "spawned")
+    __slots__ = ("closed", "is_touched", "reopened", "scope_changes", "spawned")
 
     def __init__(self, state: State, move: AnyMove) -> None:
         super().__init__(state, no_effects(), move.at, 0.0)
-        self.closed: list[Closed] = []
-        self.passed: list[Passed] = []
+        self.closed: list[ClosedSegment] = []
+        self.scope_changes: list[ScopeChange] = []
         self.reopened: Scope | None = None
         self.spawned: Spawn | None = None
         self.is_touched = False
@@ -172,41 +173,43 @@ class _Again(Transition):
         for each in reversed(move.taken or ()):
             self.answers.setdefault((each.about, each.segment, each.path), []).append(each.answer)
 
-    def touch(self, x: Execution, by: Command | m.Move | None = None) -> None:
+    def touch(self, x: Execution, by: Command | m.RecordedEvent | None = None) -> None:
         self.is_touched = True
         if x.stopwatch is not None:
             update_stopwatch(x, self.now)
 
-    def outside(  # type: ignore[override]
+    def read_external(  # type: ignore[override]
         self,
-        about: m.About,
+        about: m.LookupKind,
         ask: Callable[..., Any],
         x: Execution,
         scope: Scope,
         attempt: Attempt,
         *more: Any,
     ) -> Any:
-        return self.took(about, None, x, scope, attempt)
+        return self.record_lookup(about, None, x, scope, attempt)
 
-    def took(self, about: m.About, answer: Any, x: Execution, scope: Scope, attempt: Attempt) -> Any:
+    def record_lookup(
+        self, about: m.LookupKind, answer: Any, x: Execution, scope: Scope, attempt: Attempt
+    ) -> Any:
         answers = self.answers.get((about, attempt.segment, scope.path)) if self.answers else None
         return answers.pop() if answers else None
 
-    def record(self, x: Execution, move: m.Move) -> None:
+    def record(self, x: Execution, move: m.RecordedEvent) -> None:
         """It is recorded already."""
 
     def record_report(self) -> None:
         """The same."""
 
-    def tell_starter(self, x: Execution, starter: Starter) -> None:
+    def notify_trigger(self, x: Execution, starter: TriggerOrigin) -> None:
         """Its table is not here."""
 
-    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: Phase) -> None:
+    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
         outputs = {at: scope.outputs[at] for at in program.segments[segment].steps if at in scope.outputs}
-        self.closed.append(Closed(segment, scope.path, phase, outputs))
+        self.closed.append(ClosedSegment(segment, scope.path, phase, outputs))
         super().close(x, program, scope, segment, phase)
 
-    def resolved(
+    def propagate_resolution(
         self,
         x: Execution,
         program: Program,
@@ -218,7 +221,7 @@ class _Again(Transition):
     ) -> None:
         if self.closed and self.closed[-1][:2] == (segment, scope.path):
             self.closed[-1] = self.closed[-1]._replace(live=frozenset(live), by_default=by_default)
-        super().resolved(x, program, scope, segment, live, by_default=by_default)
+        super().propagate_resolution(x, program, scope, segment, live, by_default=by_default)
 
     def spawn(self, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn) -> None:
         spawn = self.spawned = loops.items_to_run(scope, attempt, spawn)
@@ -228,29 +231,29 @@ class _Again(Transition):
             if kept is not None and kept.digest == spawn.digest:
                 done = [index for index, result in enumerate(kept.results) if result]
                 rounds = frozenset([*done, *(kept.begun or ())]) if kept.outcome is None else None
-            self.passed.append(LoopBegun(attempt.segment, scope.path, rounds))
+            self.scope_changes.append(LoopStarted(attempt.segment, scope.path, rounds))
         super().spawn(x, program, scope, attempt, spawn)
 
     def open_segment(self, x: Execution, program: Program, scope: Scope, segment: int) -> None:
         if scope.body and segment == program.roots[scope.body][0] and scope is not self.reopened:
-            self.passed.append(RoundBegun(scope.body, scope.path, scope.item, None))
+            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, None))
         super().open_segment(x, program, scope, segment)
         if (attempt := scope.attempts.get(segment)) is not None and attempt.edited is not None:  # of a fork
-            self.passed.append(Redriven(segment, scope.path, attempt.edited))
+            self.scope_changes.append(DeadLetterRedriven(segment, scope.path, attempt.edited))
 
     def reopen(self, x: Execution, program: Program, scope: Scope) -> None:
         if scope.body:
-            self.passed.append(RoundBegun(scope.body, scope.path, scope.item, dict(scope.outputs)))
+            self.scope_changes.append(RoundStarted(scope.body, scope.path, scope.item, dict(scope.outputs)))
         self.reopened = scope
         super().reopen(x, program, scope)
 
     def body_ended(
-        self, x: Execution, program: Program, scope: Body, result: bytes, error: StepError | None
+        self, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
     ) -> None:
-        self.passed.append(RoundEnded(scope.body, scope.path, error is None))
+        self.scope_changes.append(RoundEnded(scope.body, scope.path, error is None))
         super().body_ended(x, program, scope, result, error)
 
-    def redrive_letter(
+    def redrive_dead_letter(
         self,
         x: Execution,
         program: Program,
@@ -260,10 +263,10 @@ class _Again(Transition):
         *,
         keeps_key: bool = False,
     ) -> None:
-        super().redrive_letter(x, program, scope, attempt, edited, keeps_key=keeps_key)
-        self.passed.append(Redriven(attempt.segment, scope.path, attempt.edited))
+        super().redrive_dead_letter(x, program, scope, attempt, edited, keeps_key=keeps_key)
+        self.scope_changes.append(DeadLetterRedriven(attempt.segment, scope.path, attempt.edited))
 
-    def go_on(
+    def continue_from_breakpoint(
         self,
         x: Execution,
         program: Program,
@@ -274,86 +277,92 @@ class _Again(Transition):
         input: bytes | None = None,
         result: bytes | None = None,
     ) -> None:
-        super().go_on(x, program, scope, attempt, about, input=input, result=result)
+        super().continue_from_breakpoint(x, program, scope, attempt, about, input=input, result=result)
         if input is not None and attempt.stop is not None:
-            self.passed.append(Edited(attempt.stop.step, scope.path, input))
+            self.scope_changes.append(InputEdited(attempt.stop.step, scope.path, input))
 
 
-class Player:
+class RecordingPlayer:
     """`x` is there from the first move on, and changes with each."""
 
     x: Execution
 
     def __init__(self) -> None:
-        self._rules = Rules(0)
+        self._rules = RecordedRules(0)
         self._state = State()
-        self._payloads = _PayloadsOfThen()
+        self._payloads = _RecordedPayloads()
 
-    def play(self, move: AnyMove, base: Base) -> Seen:
+    def play(self, move: AnyMove, base: MoveBase) -> MoveObservations:
         """The next move. Raises Unfit, and whatever a rule raises that is not the one of then."""
-        moves, told = (0, 0) if self._rules.level == 0 else (self.x.moves, self.x.told)
+        moves, implicit_reports = (0, 0) if self._rules.level == 0 else (self.x.moves, self.x.told)
         self._payloads.named = base.record.payloads or ()
-        if isinstance(move, m.Begun):
-            self._begin_anew(move.rules, base)
-        elif isinstance(move, m.Image):
-            image = filled(decode_execution(move.record), base.record)
+        if isinstance(move, m.PlainStart):
+            self._reset(move.rules, base)
+        elif isinstance(move, m.RecordSnapshot):
+            image = fill_omitted_values(decode_execution(move.record), base.record)
             if move.entries:
                 self.x.journal[move.entries :] = image.journal
                 image.journal = self.x.journal
             self._load(image, move.letters, move.rules, base)
         elif isinstance(move, m.RulesChanged):
-            self._follow(move.rules)
-            self.x.rules = move.rules.mark
+            self._apply_rules(move.rules)
+            self.x.rules = move.rules.checksum
         self._state.now = move.at
-        t = _Again(self._state, move)
+        t = _ReplayTransition(self._state, move)
         ran = None
-        if isinstance(move, m.Begun):
+        if isinstance(move, m.PlainStart):
             self._start(t, base)
-        elif not isinstance(move, m.Image | m.RulesChanged | m.Before):
+        elif not isinstance(move, m.RecordSnapshot | m.RulesChanged | m.PriorRecord):
             ran = self._move(t, move, base)
             if not t.is_touched:
-                raise Unfit
-        self.x.moves, self.x.told = (moves, told + 1) if type(move) is Told else (moves + bool(told) + 1, 0)
+                raise MoveNotApplicable
+        self.x.moves, self.x.told = (
+            (moves, implicit_reports + 1)
+            if type(move) is ReconstructedReport
+            else (moves + bool(implicit_reports) + 1, 0)
+        )
         self._state.deadletters.touched.clear()
-        return Seen(ran, t.closed, t.passed)
+        return MoveObservations(ran, t.closed, t.scope_changes)
 
-    def checkpoint(self) -> Checkpoint:
+    def checkpoint(self) -> PlayerCheckpoint:
         """For `resume`."""
         x = self.x
-        letters = self.letters()
-        return Checkpoint(
-            encode_execution(replace(x, journal=[])), x.journal, len(x.journal), letters, self._rules
+        dead_letters = self.dead_letters()
+        return PlayerCheckpoint(
+            encode_execution(replace(x, journal=[])), x.journal, len(x.journal), dead_letters, self._rules
         )
 
-    def resume(self, checkpoint: Checkpoint, base: Base) -> None:
+    def resume(self, checkpoint: PlayerCheckpoint, base: MoveBase) -> None:
         """Be where another player was. `base`: of the move before."""
         x = decode_execution(checkpoint.record)
         x.journal = checkpoint.journal[: checkpoint.entries]
-        self._load(x, checkpoint.letters, checkpoint.rules, base)
+        self._load(x, checkpoint.dead_letters, checkpoint.rules, base)
 
-    def letters(self) -> list[DeadLetter]:
+    def dead_letters(self) -> list[DeadLetter]:
         """Those that steps of it wait as."""
         return list(self._state.deadletters.of_execution(self.x.id))
 
-    def _begin_anew(self, rules: Rules, base: Base) -> None:
+    def _reset(self, rules: RecordedRules, base: MoveBase) -> None:
         self._state = State()
         self._state.payloads = self._payloads
         self._state.definitions[base.record.plan] = replace(base.definition)
-        self._follow(rules)
+        self._apply_rules(rules)
 
-    def _follow(self, rules: Rules) -> None:
+    def _apply_rules(self, rules: RecordedRules) -> None:
         self._rules = rules
         self._state.level, self._state.limits = rules.level, rules.limits()
 
-    def _load(self, x: Execution, letters: list[DeadLetter], rules: Rules, base: Base) -> None:
-        self._begin_anew(rules, base)
+    def _load(
+        self, x: Execution, dead_letters: list[DeadLetter], rules: RecordedRules, base: MoveBase
+    ) -> None:
+        self._reset(rules, base)
         self.x = x
         if not x.status:
             self._state.add_loaded(x)
-        for letter in letters:
+        for letter in dead_letters:
             self._state.deadletters.add(letter)
 
-    def _start(self, t: _Again, base: Base) -> None:
+    def _start(self, t: _ReplayTransition, base: MoveBase) -> None:
         record = base.record
         self._state.accepted = record.recording - 1
         x = self.x = t.accept(
@@ -377,46 +386,50 @@ class Player:
         )
         t.begin(x, base.definition.program)
 
-    def _move(self, t: _Again, move: AnyMove, base: Base) -> Ran | None:
+    def _move(self, t: _ReplayTransition, move: AnyMove, base: MoveBase) -> AcceptedReport | None:
         x, program = self.x, base.definition.program
-        if isinstance(move, m.Done):
+        if isinstance(move, m.SegmentDone):
             return self._report(t, _completed(x, move, base), program)
-        if isinstance(move, m.Commanded):
+        if isinstance(move, m.CommandApplied):
             if isinstance(move.command, c.Completed):
                 return self._report(t, move.command, program)
             move.command.apply(t)
             return None
-        if isinstance(move, m.Granted):
+        if isinstance(move, m.WritesGranted):
             found = [(at, path, scope_at(x, program, at, path)) for at, path in move.steps]
-            c.Grant(
+            c.GrantWrites(
                 [(x.id, at, path, scope.attempts[at].number) for at, path, scope in found if scope]
             ).apply(t)
             return None
-        assert isinstance(move, m.LetIn | m.TurnedAway | m.Released | m.LetGo | m.ChildEnded)
+        assert isinstance(
+            move, m.SlotAcquired | m.LimitRejected | m.BreakerReleased | m.BreakpointEnded | m.ChildEnded
+        )
         scope = scope_at(x, program, move.segment, move.path)
         if scope is None or move.segment not in scope.attempts:
-            raise Unfit
+            raise MoveNotApplicable
         step = x, program, scope, scope.attempts[move.segment]
-        if isinstance(move, m.LetIn):
+        if isinstance(move, m.SlotAcquired):
             limits.give_slot(t, *step)
-        elif isinstance(move, m.TurnedAway):
-            limits.turn_away(t, *step, move.why)
-        elif isinstance(move, m.Released):
-            operators.release(t, *step)
-        elif isinstance(move, m.LetGo):
-            breakpoints.let_go(t, *step, move)
+        elif isinstance(move, m.LimitRejected):
+            limits.reject_at_limit(t, *step, move.why)
+        elif isinstance(move, m.BreakerReleased):
+            operator_actions.release_blocked_attempt(t, *step)
+        elif isinstance(move, m.BreakpointEnded):
+            breakpoints.release_from_breakpoint(t, *step, move)
         else:
             t.touch(x)
-            children.go_on_with(t, *step, move.outcome, is_in_doubt=move.is_in_doubt)
+            children.resume_with_child_outcome(t, *step, move.outcome, is_in_doubt=move.is_in_doubt)
         return None
 
-    def _report(self, t: _Again, command: c.Completed, program: Program) -> Ran | None:
+    def _report(self, t: _ReplayTransition, command: c.Completed, program: Program) -> AcceptedReport | None:
         scope = scope_at(self.x, program, command.segment, command.path)
         attempt = scope.attempts.get(command.segment) if scope is not None else None
         ran = None
         if scope is not None and attempt is not None and attempt.stage == Stage.ACTIVE:
-            task = task_for(Ready(self.x, scope, attempt, attempt.number, program), None, self._rules.level)
-            ran = Ran(task, command.result, command.node)
+            task = task_for(
+                ReadyAttempt(self.x, scope, attempt, attempt.number, program), None, self._rules.level
+            )
+            ran = AcceptedReport(task, command.result, command.node)
         command.apply(t)
         if ran and ran.result.spawn and t.spawned and t.spawned is not ran.result.spawn:
             ran = ran._replace(result=replace(ran.result, spawn=t.spawned))
@@ -425,46 +438,48 @@ class Player:
         return ran
 
 
-class Told(m.Done, tag=0):
+class ReconstructedReport(m.SegmentDone, tag=0):
     """One of the reports that `AsTold` counts. It is in no recording."""
 
 
-def as_told(x: Execution, entry: Entry, base: Base) -> Told:
+def reconstruct_report(x: Execution, entry: JournalEntry, base: MoveBase) -> ReconstructedReport:
     """The report that has made this entry, the next of `x`. Raises Unfit."""
     program = base.definition.program
-    if entry.kind != Kind.DONE or entry.path:
-        raise Unfit
+    if entry.kind != EntryKind.DONE or entry.path:
+        raise MoveNotApplicable
     segment = program.segment_of(entry.steps[0][0]) if entry.steps else entry.segment
-    timings, kept = timings_of(entry), base.record.outputs
+    timings, outputs = timings_of(entry), base.record.outputs
     steps = tuple(
         [
             at
             for at in program.segments[segment].steps
-            if at in kept and (at in timings or kept[at] != x.outputs.get(at))
+            if at in outputs and (at in timings or outputs[at] != x.outputs.get(at))
         ]
     )
     usage = None if entry.usage is None else decode_usage(entry.usage)
     held_us = usage.occupied[0].held_us if usage is not None and usage.occupied else 0
     usage = usage and replace(usage, occupied=())
     live = tuple([edge.number for edge in program.edges_out[segment] if edge.flow])  # it chooses none
-    return Told(entry.at, None, segment, steps, live, None, timings, usage, entry.node, held_us)
+    return ReconstructedReport(
+        entry.at, None, segment, steps, live, None, timings, usage, entry.node, held_us
+    )
 
 
-def _completed(x: Execution, move: m.Done, base: Base) -> c.Completed:
+def _completed(x: Execution, move: m.SegmentDone, base: MoveBase) -> c.Completed:
     """A result that did not count has left no values; none of them is looked at again."""
     if move.segment not in x.attempts:
-        raise Unfit
-    outputs = {step: base.record.outputs.get(step, m.LEANS) for step in move.steps}
+        raise MoveNotApplicable
+    outputs = {step: base.record.outputs.get(step, m.IN_RECORD) for step in move.steps}
     result = SegmentResult(outputs, move.live, move.state, move.timings, usage=move.usage)
     number = x.attempts[move.segment].number
     return c.Completed(x.id, move.segment, (), number, result, None, move.node, move.held_us)
 
 
-def filled(x: Execution, record: Execution) -> Execution:
+def fill_omitted_values(x: Execution, record: Execution) -> Execution:
     """With the values for which it leans on that record."""
-    if x.context == m.LEANS:
+    if x.context == m.IN_RECORD:
         x.context = record.context
     for step, value in x.outputs.items():
-        if value == m.LEANS:
-            x.outputs[step] = record.outputs.get(step, m.LEANS)
+        if value == m.IN_RECORD:
+            x.outputs[step] = record.outputs.get(step, m.IN_RECORD)
     return x

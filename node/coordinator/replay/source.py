@@ -9,15 +9,15 @@ import msgspec
 from msgspec import Raw, Struct
 
 from node.coordinator.run import commands as c
-from node.coordinator.run import moves as m
-from node.coordinator.run.commands.questions import Say
-from node.coordinator.state.recordings import Part
+from node.coordinator.run.commands.approvals import PostApprovalMessage
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.state.executions.recordings import RecordingPart
 
-Recorded = (
+RecordedCommand = (
     c.Completed
     | c.Lost
     | c.Withdrawn
-    | c.Held
+    | c.AttemptWithheld
     | c.TimerFired
     | c.Cancel
     | c.Signal
@@ -26,43 +26,43 @@ Recorded = (
     | c.Terminate
     | c.SkipStep
     | c.Continue
-    | c.RedriveLetters
-    | c.PurgeLetters
-    | c.ResolveLetter
+    | c.RedriveDeadLettersCommand
+    | c.PurgeDeadLettersCommand
+    | c.ResolveDeadLetterCommand
     | c.ParkAttempts
-    | Say
+    | PostApprovalMessage
 )
 """The commands that are given to `touch`."""
 AnyMove = (
-    m.Begun
-    | m.Done
-    | m.AsTold
-    | m.Granted
-    | m.Commanded[Recorded]
-    | m.LetIn
-    | m.TurnedAway
-    | m.Released
-    | m.LetGo
+    m.PlainStart
+    | m.SegmentDone
+    | m.JournaledReports
+    | m.WritesGranted
+    | m.CommandApplied[RecordedCommand]
+    | m.SlotAcquired
+    | m.LimitRejected
+    | m.BreakerReleased
+    | m.BreakpointEnded
     | m.ChildEnded
     | m.RulesChanged
-    | m.Image
-    | m.Before
+    | m.RecordSnapshot
+    | m.PriorRecord
 )
 
 _split: Final = msgspec.msgpack.Decoder(list[Raw]).decode
 _decode: Final = msgspec.msgpack.Decoder(AnyMove).decode
 
 
-class Source(Struct, frozen=True, array_like=True):
+class RecordingSource(Struct, frozen=True, array_like=True):
     """Of one moment of the cluster, but for the parts: these may be later."""
 
     record: bytes  # the execution, encoded: live or ended
     control: bytes  # its plan, encoded
     payload: bytes  # its definition; b"": that is not kept any more
-    parts: list[Part]
+    parts: list[RecordingPart]
 
 
-def moves_of(parts: Iterable[Part], count_max: int) -> list[AnyMove]:
+def decode_moves(parts: Iterable[RecordingPart], count_max: int) -> list[AnyMove]:
     """From the first one on, up to a gap or to what cannot be read."""
     moves: list[AnyMove] = []
     try:

@@ -8,76 +8,85 @@ from itertools import islice
 from typing import Final
 
 from node.coordinator.engine import StepView
-from node.coordinator.replay.answers import Got, StepValues
 from node.coordinator.replay.changes import field_name
-from node.coordinator.replay.sight import Place, Sight
-from workflow.level2.grammar import fields_read_in
-from workflow.level2.plan import ITEM
-from workflow.level2.templates import Data
-from workflow.plan import StepPlan
-from workflow.references import ReferenceFinder, texts_in
+from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
+from node.coordinator.replay.responses import StepInputValue, StepValues
+from node.language.analysis.references import ReferenceFinder, iter_strings
+from node.language.plan import StepPlan
+from node.language.v2.expressions.grammar import fields_read_in
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.plan import ITEM
 
-GOT_MAX: Final = 200
+INPUT_VALUES_MAX: Final = 200
 
 _ROOTS: Final = ("inputs", "variables", "context", "loop", "index")
-_BEYOND_ERRORS: Final = ("running", "completed", "skipped")
+_STATUSES_WITHOUT_ERROR: Final = ("running", "completed", "skipped")
 """The error that the view of such a step has is of an attempt before."""
 _AT_LEVEL_1: Final = re.compile(r"\b(variables|context)\.(\w+)", re.ASCII)
 
 
-def values_of_step(sight: Sight, place: Place, view: StepView | None) -> StepValues:
+def values_of_step(
+    inspector: ExecutionInspector, position: ExecutionPosition, view: StepView | None
+) -> StepValues:
     """Of the step of the place."""
-    assert place.step is not None
-    run, result = sight.ledger.run(place.round, place.step, place.seq), sight.result(place, place.step)
-    if run is not None and run.edit == sight.edit(place):  # else it is about to run with another input
-        place = place._replace(run=run)
+    assert position.step is not None
+    run, result = (
+        inspector.ledger.run(position.round, position.step, position.seq),
+        inspector.result(position, position.step),
+    )
+    if run is not None and run.edit == inspector.edit(position):  # else it is about to run with another input
+        position = position._replace(run=run)
     if run is not None and result is not None and result.turn < run.turn:
         result = None  # of the attempt before
-    got = list(islice(_got(sight, place), GOT_MAX))
-    gave = None if result is None else result.value
-    error = None if view is None or view.status in _BEYOND_ERRORS else view.error
+    inputs = list(islice(_input_values(inspector, position), INPUT_VALUES_MAX))
+    output = None if result is None else result.value
+    error = None if view is None or view.status in _STATUSES_WITHOUT_ERROR else view.error
     if result is not None and result.how == "failed" and view is not None and view.finished_at is None:
         error = None  # it has got through since; what has failed is a later step of its task
-    return StepValues(place.step or "", place.path, got, gave, error, sight.edit(place) is not None)
+    return StepValues(
+        position.step or "", position.path, inputs, output, error, inspector.edit(position) is not None
+    )
 
 
-def _got(sight: Sight, place: Place) -> Iterator[Got]:
-    sources, item = sight.sources(place), sight.item(place)
-    first = None if not sources else item if sources[0] == ITEM else sight.encoded(place, sources[0])
+def _input_values(inspector: ExecutionInspector, position: ExecutionPosition) -> Iterator[StepInputValue]:
+    sources, item = inspector.sources(position), inspector.item(position)
+    first = None if not sources else item if sources[0] == ITEM else inspector.encoded(position, sources[0])
     if first is not None:
-        yield Got("input", first)
+        yield StepInputValue("input", first)
     if item is not None:
-        yield Got("item", item)
-    step = sight.step(place)
+        yield StepInputValue("item", item)
+    step = inspector.step(position)
     if step is None:
         return
-    nodes, fields = _named_by(step, sight, place)
+    nodes, fields = _references_of(step, inspector, position)
     for source in dict.fromkeys([*sources[1:], *sorted(nodes - {step.id})]):
-        if (value := sight.encoded(place, source)) is not None:
-            yield Got(field_name("node", source), value)
-    state = sight.state(place, {root for root, _ in fields})
+        if (value := inspector.encoded(position, source)) is not None:
+            yield StepInputValue(field_name("node", source), value)
+    state = inspector.state(position, {root for root, _ in fields})
     loop = state.loop
     values = {"inputs": state.inputs, "variables": state.variables, "context": state.context}
     values |= {} if loop is None else {"loop": loop, "index": loop["index"]}
     for root, field in fields:
         if root in values and field is None:
-            yield Got(root, sight.shown(values[root]))
+            yield StepInputValue(root, inspector.encode_for_response(values[root]))
         elif field is not None and type(values.get(root)) is dict and field in values[root]:
-            yield Got(field_name(root, field), sight.shown(values[root][field]))
+            yield StepInputValue(field_name(root, field), inspector.encode_for_response(values[root][field]))
 
 
-def _named_by(step: StepPlan, sight: Sight, place: Place) -> tuple[set[str], list[tuple[str, str | None]]]:
+def _references_of(
+    step: StepPlan, inspector: ExecutionInspector, position: ExecutionPosition
+) -> tuple[set[str], list[tuple[str, str | None]]]:
     """Steps; and other names, each with the field that is read of it, or None for all."""
     data = step.step.data or {}
     fields: list[tuple[str, str | None]] = []
     if step.type == "variable" and data.get("var_op") == "get":
         fields.append(("variables", str(data.get("var_name"))))
-    if isinstance(data, Data):
+    if isinstance(data, StepData):
         nodes = {id for expression in data.expressions for id in expression.nodes}
         for expression in data.expressions:
             fields += [(root, field and field[0]) for root, field in fields_read_in(expression.text, _ROOTS)]
     else:
-        nodes = ReferenceFinder(sight.loops(place.seq)).find(step.step)
-        for text in texts_in(step.step.raw):
+        nodes = ReferenceFinder(inspector.loops(position.seq)).find(step.step)
+        for text in iter_strings(step.step.raw):
             fields += _AT_LEVEL_1.findall(text)
     return nodes, list(dict.fromkeys(fields))

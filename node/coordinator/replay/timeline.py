@@ -13,54 +13,54 @@ from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionEvent
 from node.coordinator.replay.player import (
-    Base,
-    Checkpoint,
-    Closed,
-    Passed,
-    Player,
-    Ran,
-    Seen,
-    as_told,
-    filled,
+    AcceptedReport,
+    ClosedSegment,
+    MoveBase,
+    MoveObservations,
+    PlayerCheckpoint,
+    RecordingPlayer,
+    ScopeChange,
+    fill_omitted_values,
+    reconstruct_report,
 )
-from node.coordinator.replay.source import AnyMove, Source, moves_of
-from node.coordinator.run.moves import AsTold, Before, Image
-from node.coordinator.state.journal import Entry, Expansion, expand, steps_of
-from node.coordinator.state.program import Program
+from node.coordinator.replay.source import AnyMove, RecordingSource, decode_moves
+from node.coordinator.run.recordings.recorded_events import JournaledReports, PriorRecord, RecordSnapshot
+from node.coordinator.state.executions.journal import JournalEntry, JournalExpander, expand, steps_of
+from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import (
-    Definition,
     Execution,
-    Phase,
+    SegmentPhase,
+    StoredDefinition,
     decode_control,
     decode_execution,
     scopes_of,
     times_migrated,
 )
-from workflow.messages import ControlPlan
+from node.language.messages import ControlPlan
 
 _CHECKPOINT_MOVES_MIN: Final = 128
 _CHECKPOINT_BYTES_PER_MOVE: Final = 1024
 """Big executions have fewer checkpoints: together these take no more than so much for each move."""
 
-How = Literal["ran", "failed", "caught", "given", "kept"]
+ResultKind = Literal["ran", "failed", "caught", "given", "kept"]
 """A step of a task that ended well; of one that did not; the failure that an error port takes; a person's value; one
 that a fork, a retry or a migration has brought."""
 
 
-class Turn(NamedTuple):
+class TimelineTurn(NamedTuple):
     """A move as it went. It made the events `first` to `last`: none if `first` is the higher."""
 
     move: AnyMove
-    base: Base  # steps and segments are numbered as in its definition
+    base: MoveBase  # steps and segments are numbered as in its definition
     first: int
     last: int
     entries: int  # of the journal, after it
-    ran: Ran | None
-    closed: list[Closed]
-    passed: list[Passed]
+    ran: AcceptedReport | None
+    closed: list[ClosedSegment]
+    scope_changes: list[ScopeChange]
 
 
-class Result(NamedTuple):
+class TimelineResult(NamedTuple):
     """From event `seq` on a step has this value. Where the history tells nothing of it, that is the next event."""
 
     seq: int
@@ -68,36 +68,38 @@ class Result(NamedTuple):
     step: str
     path: tuple[int, ...]
     value: bytes
-    how: How
+    how: ResultKind
 
 
 class Timeline:
     """Nothing of it counts before `advance` has said True."""
 
-    def __init__(self, source: Source) -> None:
+    def __init__(self, source: RecordingSource) -> None:
         self.record = decode_execution(source.record)
         self.definition = _definition(source.control, source.payload)
         self.events: list[ExecutionEvent] = []
         """The stored history, whole: that with `seq` is at `seq - 1`."""
         self.entry_ends: list[int] = []
         """For each entry of the journal the last event up to it."""
-        expansion = Expansion(self.definition.plan)
+        expansion = JournalExpander(self.definition.plan)
         for entry in self.record.journal:
             expansion.entries_read = 0
             self.events += expansion.feed((entry,))
             self.entry_ends.append(len(self.events))
-        self.turns: list[Turn] = []
-        self.results: list[Result] = []
+        self.turns: list[TimelineTurn] = []
+        self.results: list[TimelineResult] = []
         """In the order of their turns."""
         self.exact_until: int | None = None
         """The first event that comes out otherwise than the history has it."""
-        moves = moves_of(source.parts, self.record.moves)
+        moves = decode_moves(source.parts, self.record.moves)
         self._is_whole = len(moves) == self.record.moves > 0
-        self._moves = _one_by_one([*moves, AsTold(0.0, None, self.record.told)] if self._is_whole else moves)
-        self._bases = _bases(self._moves, Base(self.record, self.definition), is_whole=self._is_whole)
-        self._player = Player()
+        self._moves = _expand_counted_moves(
+            [*moves, JournaledReports(0.0, None, self.record.told)] if self._is_whole else moves
+        )
+        self._bases = _bases(self._moves, MoveBase(self.record, self.definition), is_whole=self._is_whole)
+        self._player = RecordingPlayer()
         self._at = -1  # the turn that the player is behind; -1: at none
-        self._checkpoints: list[tuple[int, Checkpoint]] = []
+        self._checkpoints: list[tuple[int, PlayerCheckpoint]] = []
         self._known: dict[tuple[str, tuple[int, ...]], bytes] = {}
 
     @property
@@ -145,7 +147,7 @@ class Timeline:
             bisect_right(self._checkpoints, turn, key=lambda each: each[0]) - 1
         ]
         if not index <= self._at <= turn:
-            self._player = Player()
+            self._player = RecordingPlayer()
             self._player.resume(checkpoint, self.turns[index].base)
             self._at = index
         while self._at < turn:
@@ -158,22 +160,26 @@ class Timeline:
         move, base = self._moves[number], self._bases[number]
         before, first = (self.turns[-1].entries if self.turns else 0), self.last + 1
         try:
-            if isinstance(move, AsTold):
-                move = as_told(self._player.x, self.record.journal[before], base)
-            seen = self._player.play(move, base)
+            if isinstance(move, JournaledReports):
+                move = reconstruct_report(self._player.x, self.record.journal[before], base)
+            observed = self._player.play(move, base)
         except MemoryError:
             raise  # that says nothing of the rule
         except Exception:  # a rule that is not that of then may end anywhere
             self.exact_until = first
             return False
         journal = self._player.x.journal
-        self.exact_until = self.first_wrong(journal, before, base.definition.plan)
+        self.exact_until = self.first_divergent_event(journal, before, base.definition.plan)
         if self.exact_until is not None:
             return False
         last = self.entry_ends[len(journal) - 1]
-        self.turns.append(Turn(move, base, first, last, len(journal), seen.ran, seen.closed, seen.passed))
+        self.turns.append(
+            TimelineTurn(
+                move, base, first, last, len(journal), observed.ran, observed.closed, observed.scope_changes
+            )
+        )
         self._at = number
-        self._note_results(seen, base.definition.program)
+        self._note_results(observed, base.definition.program)
         if self._checkpoints:
             index, checkpoint = self._checkpoints[-1]
             if number - index < max(
@@ -183,46 +189,46 @@ class Timeline:
         self._checkpoints.append((number, self._player.checkpoint()))
         return True
 
-    def first_wrong(self, journal: list[Entry], since: int, plan: ControlPlan) -> int | None:
+    def first_divergent_event(self, journal: list[JournalEntry], since: int, plan: ControlPlan) -> int | None:
         """The first event that the history has otherwise than this journal, from its entry `since` on."""
         stored = self.record.journal
         for at in range(since, len(journal)):
             if at >= len(stored):
                 return len(self.events) + 1
-            made, witness = journal[at], stored[at]
-            if made == witness:
+            made, stored_entry = journal[at], stored[at]
+            if made == stored_entry:
                 continue
-            if witness.steps is not None and witness == replace(
-                made, segment=witness.segment, steps=steps_of(made, plan)
+            if stored_entry.steps is not None and stored_entry == replace(
+                made, segment=stored_entry.segment, steps=steps_of(made, plan)
             ):
                 continue  # it was given other numbers by a migration since
             before = self.entry_ends[at - 1] if at else 0
-            told = self.events[before : self.entry_ends[at]]
-            for ours, theirs in zip(expand((made,), plan), told, strict=False):
+            stored_events = self.events[before : self.entry_ends[at]]
+            for ours, theirs in zip(expand((made,), plan), stored_events, strict=False):
                 if replace(ours, seq=theirs.seq) != theirs:
                     return theirs.seq
             return before + 1
         return None
 
-    def _note_results(self, seen: Seen, program: Program) -> None:
+    def _note_results(self, observed: MoveObservations, program: Program) -> None:
         number, turn = len(self.turns) - 1, self.turns[-1]
-        found: dict[tuple[int, tuple[int, ...]], tuple[bytes, How]] = {}
-        ran = seen.ran
+        found: dict[tuple[int, tuple[int, ...]], tuple[bytes, ResultKind]] = {}
+        ran = observed.ran
         if ran is not None:
-            how: How = "ran" if ran.result.error is None else "failed"
+            how: ResultKind = "ran" if ran.result.error is None else "failed"
             skipped = ran.task.stops.skipped if ran.task.stops is not None else ()
             for step in program.segments[ran.task.segment].steps:
                 if ran.result.outputs.get(step):
                     found[step, ran.task.path] = ran.result.outputs[step], "given" if step in skipped else how
-        for closed in seen.closed:
-            for step, value in closed.outputs.items() if closed.phase == Phase.DONE else ():
+        for closed in observed.closed:
+            for step, value in closed.outputs.items() if closed.phase == SegmentPhase.DONE else ():
                 place = step, closed.path
                 if place in found and found[place][0] == value:
                     found[place] = value, "given" if found[place][1] == "given" else "ran"
                 elif step == program.segments[closed.segment].steps[-1]:
                     found[place] = value, "given" if closed.by_default else "caught"
         ids = program.plan.step_ids
-        if isinstance(turn.move, Image):
+        if isinstance(turn.move, RecordSnapshot):
             for scope in scopes_of(self._player.x):
                 for step, value in scope.outputs.items():
                     if self._known.get((ids[step], scope.path)) != value:
@@ -231,7 +237,7 @@ class Timeline:
             for each in turn.move.inherited.settled if turn.move.inherited else ():
                 if each.value is not None and each.path:
                     found[numbers[each.step], each.path] = each.value, "kept"
-        told = {
+        event_by_step = {
             (event.step, event.path): event.seq
             for event in (self.events[turn.first - 1 : turn.last] if found else ())
             if event.type in ("step_completed", "step_failed", "step_skipped", "dead_letter_resolved")
@@ -239,40 +245,46 @@ class Timeline:
         for (step, path), (value, how) in found.items():
             self._known[ids[step], path] = value
             self.results.append(
-                Result(told.get((ids[step], path), turn.first), number, ids[step], path, value, how)
+                TimelineResult(
+                    event_by_step.get((ids[step], path), turn.first), number, ids[step], path, value, how
+                )
             )
 
 
-def _definition(control: bytes, payload: bytes) -> Definition:
+def _definition(control: bytes, payload: bytes) -> StoredDefinition:
     plan = decode_control(control)
-    return Definition(payload, plan, Program(plan))
+    return StoredDefinition(payload, plan, Program(plan))
 
 
-def _one_by_one(moves: list[AnyMove]) -> list[AnyMove]:
+def _expand_counted_moves(moves: list[AnyMove]) -> list[AnyMove]:
     """Each once for each turn that it makes."""
-    return [move for move in moves for _ in range(move.count if isinstance(move, AsTold) else 1)]
+    return [move for move in moves for _ in range(move.count if isinstance(move, JournaledReports) else 1)]
 
 
-def _bases(moves: list[AnyMove], last: Base, *, is_whole: bool) -> list[Base]:
+def _bases(moves: list[AnyMove], last: MoveBase, *, is_whole: bool) -> list[MoveBase]:
     """What each move leans on. Where the recording has ended early and that has changed since, there are fewer."""
-    befores = [decode_execution(move.record) if isinstance(move, Before) else None for move in moves]
-    base: Base | None = last
+    befores = [decode_execution(move.record) if isinstance(move, PriorRecord) else None for move in moves]
+    base: MoveBase | None = last
     if not is_whole:
-        migrations = sum([isinstance(move, Before) and move.control != b"" for move in moves])
-        if migrations < times_migrated(last.record) - _migrated_at_first(moves):
+        migrations = sum([isinstance(move, PriorRecord) and move.control != b"" for move in moves])
+        if migrations < times_migrated(last.record) - _initial_migration_count(moves):
             base = None
-    bases: list[Base] = []
+    bases: list[MoveBase] = []
     for move, before in zip(reversed(moves), reversed(befores), strict=True):
-        if isinstance(move, Before) and before is not None:
+        if isinstance(move, PriorRecord) and before is not None:
             if move.control:
-                base = Base(before, _definition(move.control, move.payload))
+                base = MoveBase(before, _definition(move.control, move.payload))
             elif base is not None:
-                base = Base(filled(before, base.record), base.definition)
+                base = MoveBase(fill_omitted_values(before, base.record), base.definition)
         if base is not None:
             bases.append(base)
     return bases[::-1]
 
 
-def _migrated_at_first(moves: list[AnyMove]) -> int:
+def _initial_migration_count(moves: list[AnyMove]) -> int:
     """A fork may begin as one that has."""
-    return times_migrated(decode_execution(moves[0].record)) if moves and isinstance(moves[0], Image) else 0
+    return (
+        times_migrated(decode_execution(moves[0].record))
+        if moves and isinstance(moves[0], RecordSnapshot)
+        else 0
+    )

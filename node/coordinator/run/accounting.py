@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from node.coordinator.run.moves import About
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.program import Program
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.state.cost.usage import decode_usage, encode_usage, kind_of, sum_usages
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.coordinator.state.state import Attempt, Execution, Scope, size_of
-from node.coordinator.state.usage import decode_usage, encode_usage, kind_of, together
-from workflow.messages import Occupied, Usage
+from node.language.messages import AttemptOccupancy, Usage
 
 if TYPE_CHECKING:
     from node.coordinator.run.transition import Transition
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _NOTHING: Final = Usage()
 
 
-def account(
+def record_usage(
     t: Transition,
     x: Execution,
     program: Program,
@@ -39,13 +39,13 @@ def account(
         member = state.membership.members.get(attempt.node or "")
         kind = kind_of(member.labels) if member is not None and member.labels else ""
         if kind or t.answers:
-            kind = t.took(About.NODE_KIND, kind or None, x, scope, attempt) or ""
+            kind = t.record_lookup(LookupKind.NODE_KIND, kind or None, x, scope, attempt) or ""
         size = size_of(program, attempt) if program.resources[attempt.segment] is not None else None
-        held = Occupied(kind, held_us, size, is_lost)
-        state.usage.occupy(t.now, x.tenant, x.workflow_id, held, limits)
-        usage = replace(usage or _NOTHING, occupied=(held,))
+        occupied = AttemptOccupancy(kind, held_us, size, is_lost)
+        state.usage.add_occupancy(t.now, x.tenant, x.workflow_id, occupied, limits)
+        usage = replace(usage or _NOTHING, occupied=(occupied,))
     if usage is None:
         return
     if attempt.used is not None:
-        usage = together((decode_usage(attempt.used), usage))
+        usage = sum_usages((decode_usage(attempt.used), usage))
     attempt.used = encode_usage(usage)

@@ -11,23 +11,30 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from node.coordinator.run.audit import record_calls
-from node.coordinator.run.breakpoints import timer_of
-from node.coordinator.run.commands.requests import take_back
-from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
+from node.coordinator.run.commands.change_requests import revert_unused_claims
+from node.coordinator.run.interventions.breakpoints import timer_of
+from node.coordinator.run.lifecycle.admission import GATE_TIMER, LATE_TIMER
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.commands import Batch
-from node.coordinator.state.effects import Effects, Ready, Refused, TimerKey, TimerSet, no_effects
+from node.coordinator.state.effects import (
+    CommandRefused,
+    Effects,
+    ReadyAttempt,
+    TimerKey,
+    TimerSet,
+    no_effects,
+)
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import AttemptKey, Stage, State, scopes_of
 
 DEDUPE_EXPIRED_PER_BATCH_MAX: Final = 256
 """Bounds the time that forgetting old keys adds to one apply; more than one moment can add."""
 
-Rule = Callable[[State, Effects, float, float], Transition]
+TransitionFactory = Callable[[State, Effects, float, float], Transition]
 """(state, effects, now, chance). Outside of a cluster, a subclass may answer for the tables that executions share."""
 
 
-def apply(state: State, batch: Batch[Any], rule: Rule = Transition) -> Effects:
+def apply(state: State, batch: Batch[Any], rule: TransitionFactory = Transition) -> Effects:
     """Apply one batch and say what it asks for."""
     if batch.now > state.now:
         state.now = batch.now  # cluster time never goes back
@@ -35,21 +42,21 @@ def apply(state: State, batch: Batch[Any], rule: Rule = Transition) -> Effects:
     transition = rule(state, fx, state.now, batch.chance)
     _forget_old_keys(state)
     state.keyed.expire(state.now)
-    answers = fx.answers
+    responses = fx.answers
     callers = dict(batch.callers)
     commands = enumerate(batch.commands)
     for position, command in commands:
         transition.caller = callers.get(position) if callers else None  # most are the cluster's own
         try:
-            answers.append(command.apply(transition))
+            responses.append(command.apply(transition))
         except Refusal as refused:
-            answers.append(Refused(refused.code, refused.message, limit=refused.limit))
+            responses.append(CommandRefused(refused.code, refused.message, limit=refused.limit))
             if refused.bars_next and next(commands, None) is not None:
-                answers.append(answers[-1])
+                responses.append(responses[-1])
         if transition.images:
             transition.take_images()
     if transition.carried:
-        take_back(transition)
+        revert_unused_claims(transition)
     transition.settle_slots()
     if transition.images:
         transition.take_images()
@@ -58,7 +65,7 @@ def apply(state: State, batch: Batch[Any], rule: Rule = Transition) -> Effects:
     if state.workflows.touched:
         fx.workflows, state.workflows.touched = tuple(state.workflows.touched), {}
     if batch.callers:
-        fx.audited = record_calls(state.audit, batch, answers, state.now)
+        fx.audited = record_calls(state.audit, batch, responses, state.now)
     return fx
 
 
@@ -76,9 +83,9 @@ def _forget_old_keys(state: State) -> None:
             del state.dedupe_counts[key[0]]
 
 
-def outstanding(state: State) -> tuple[list[Ready], list[TimerSet]]:
+def outstanding(state: State) -> tuple[list[ReadyAttempt], list[TimerSet]]:
     """What a new leader takes up: every attempt that is QUEUED or ACTIVE, oldest first, and every timer."""
-    ready: list[Ready] = []
+    ready: list[ReadyAttempt] = []
     timers = [timer_of(key, row.expires_at) for key, row in state.breakpoints.items()]
     for x in state.executions.values():
         if x.deadline:
@@ -91,7 +98,7 @@ def outstanding(state: State) -> tuple[list[Ready], list[TimerSet]]:
         for scope in scopes_of(x):
             for attempt in scope.attempts.values():
                 if attempt.stage in (Stage.QUEUED, Stage.ACTIVE):
-                    ready.append(Ready(x, scope, attempt, attempt.number, program))
+                    ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
                 elif attempt.due:
                     key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
                     timers.append(TimerSet(key, attempt.due, attempt.wall))

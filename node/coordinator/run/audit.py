@@ -14,24 +14,26 @@ from hashlib import sha256
 from struct import Struct
 from typing import Any, Final
 
-from node.caller import Known
+from node.caller import LoggedCaller
 from node.coordinator.run.commands.tenants import ReportCalls
-from node.coordinator.state.audit_chain import AuditChain, AuditRow
-from node.coordinator.state.audit_records import CLUSTER, DONE, REPEATED, AuditRecord, clean
+from node.coordinator.state.audit.audit_chain import AuditChain, AuditRow
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, REPEATED, AuditRecord, clean
 from node.coordinator.state.commands import Batch
-from node.coordinator.state.effects import Accepted, Answer, Refused
+from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
 
 _cleaned: Final = lru_cache(maxsize=1024)(clean)
 """For what a caller has in each of its records."""
 _SECRET: Final = Struct("<QdQ")  # no client learns the token and the chance of a batch, which are random
 
 
-def record_calls(chain: AuditChain, batch: Batch[Any], answers: list[Answer], now: float) -> list[AuditRow]:
+def record_calls(
+    chain: AuditChain, batch: Batch[Any], responses: list[CommandResponse], now: float
+) -> list[AuditRow]:
     """The records of one batch, in the order of its commands."""
     rows: list[AuditRow] = []
     at = int(now * 1000)
 
-    def record(caller: Known, tenant: str, action: str, target: str, **more: Any) -> None:
+    def record(caller: LoggedCaller, tenant: str, action: str, target: str, **more: Any) -> None:
         number = chain.number + 1
         salt = sha256(_SECRET.pack(batch.token, batch.chance, number)).hexdigest()[:16]
         text = AuditRecord(
@@ -51,19 +53,19 @@ def record_calls(chain: AuditChain, batch: Batch[Any], answers: list[Answer], no
         rows.append(chain.append(text))
 
     for position, caller in batch.callers:
-        command, answer = batch.commands[position], answers[position]
-        told = command.told() if type(answer) is not Refused else None
-        if told is not None:
-            tenant = CLUSTER if told.of_cluster else caller.tenant
-            outcome = REPEATED if type(answer) is Accepted and answer.deduplicated else DONE
+        command, response = batch.commands[position], responses[position]
+        description = command.audit_description() if type(response) is not CommandRefused else None
+        if description is not None:
+            tenant = CLUSTER if description.of_cluster else caller.tenant
+            outcome = REPEATED if type(response) is StartAccepted and response.deduplicated else DONE
             record(
                 caller,
                 tenant,
-                told.action,
-                told.target,
-                about=told.about and clean(told.about),
+                description.action,
+                description.target,
+                about=description.about and clean(description.about),
                 outcome=outcome,
-                receipt=told.receipt,
+                receipt=description.receipt,
             )
         elif type(command) is ReportCalls:
             for call in command.calls:

@@ -8,58 +8,52 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from node.caller import Known
-from node.coordinator.run import (
-    askers,
-    asking,
-    breakpoints,
+from node.caller import LoggedCaller
+from node.coordinator.run.approvals import approval_quorum, approval_requests, initiators
+from node.coordinator.run.interventions import breakpoints, operator_actions
+from node.coordinator.run.lifecycle import (
+    activation,
+    admission,
     children,
-    counting,
-    doubts,
-    ending,
-    failures,
-    gate,
-    letters,
     limits,
+    loop_summaries,
     loops,
-    opening,
-    operators,
-    recording,
-    resolving,
+    resolution,
     results,
-    retry_tracking,
-    rounds,
+    termination,
     waits,
 )
-from node.coordinator.run.moves import Move
-from node.coordinator.state.active_time import DECLARED_STAGES, count_wait
-from node.coordinator.state.breakpoints import Stopped
+from node.coordinator.run.recordings import recorder
+from node.coordinator.run.recordings.recorded_events import RecordedEvent
+from node.coordinator.run.retries import dead_letters, failures, in_doubt_writes, retry_tracking
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.auth.change_requests import ChangeRequest, RequestKey
 from node.coordinator.state.commands import Command
 from node.coordinator.state.effects import Effects, TimerKey, TimerSet
-from node.coordinator.state.levels import ANALYTICS_LEVEL, LEVEL_0_23
-from node.coordinator.state.moment import Moment
-from node.coordinator.state.program import Program
-from node.coordinator.state.requests import Request, RequestKey
-from node.coordinator.state.slots import SlotKey, Spot
+from node.coordinator.state.executions.active_time import DECLARED_STAGES, count_wait
+from node.coordinator.state.executions.breakpoints import BreakpointStop
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import ANALYTICS_LEVEL, LEVEL_0_23
+from node.coordinator.state.flow_control.slots import SlotKey, SlotLocation
 from node.coordinator.state.state import (
     PHASE_MASK,
     Attempt,
     Execution,
-    Loop,
-    Phase,
+    LoopState,
     Scope,
+    SegmentPhase,
     Stage,
     State,
-    count_down,
+    decrement_count,
     is_doomed,
     scope_at,
 )
-from node.values.references import MARK
+from node.values.references import REFERENCE_MARKER
 
 _GOLDEN: Final = 0.6180339887498949
 
 
-class Transition(Moment):
+class Transition(ApplyContext):
     """A moment with its chance, and what executions do in it."""
 
     __slots__ = (
@@ -81,29 +75,29 @@ class Transition(Moment):
         self.state, self.fx, self.now = state, fx, now  # as Moment does, for a quarter of a microsecond less
         self._chance = chance
         self._draws = 0
-        self.caller: Known | None = None
+        self.caller: LoggedCaller | None = None
         """For whom the command is; None: the cluster's own work."""
-        self.advancing: Loop | None = None
+        self.advancing: LoopState | None = None
         """The loop whose bodies are being opened."""
-        self.slots_of: dict[str, tuple[Execution, Program, list[Spot]]] = {}
+        self.slots_of: dict[str, tuple[Execution, Program, list[SlotLocation]]] = {}
         """Executions whose slots are to be looked at, and the places where they may have changed. Their programs are
         here because one that has ended may have been the last to need its definition."""
         self.keys_to_settle: tuple[SlotKey, ...] = ()
         """Further concurrency keys whose waiters may be admitted at the end of the batch."""
         self.without_rate: list[tuple[Execution, Program, Scope, Attempt, str]] = []
         """Steps that fail at the end of the batch: too many wait for their rate, as the text says."""
-        self.carried: list[tuple[int, RequestKey, Request | None]] = []
+        self.carried: list[tuple[int, RequestKey, ChangeRequest | None]] = []
         """(place of a command, the request that leads to it, as that was before): see `commands.CarryOut`."""
-        self.images: dict[int, recording.Wanted] = {}
+        self.images: dict[int, recorder.PendingImage] = {}
         """By recording, for the end of the command."""
-        self.reporting: recording.Reporting | None = None
+        self.reporting: recorder.PendingReport | None = None
         self.answers: dict[tuple[int, int, tuple[int, ...]], list[Any]] | None = None
         """Of `outside`, by what about, segment and path, while a move is applied again."""
         self.beginning: Execution | None = None
         """The child that is being begun: if it ends at once, its parent is in the middle of a move."""
 
     def find(
-        self, execution_id: str, segment: int, path: tuple[int, ...], number: int, by: Command | Move
+        self, execution_id: str, segment: int, path: tuple[int, ...], number: int, by: Command | RecordedEvent
     ) -> tuple[Execution, Program, Scope, Attempt] | None:
         """The attempt, if it is the current one of its segment; counts what is fenced off. `by`: see `touch`."""
         x = self.state.executions.get(execution_id)
@@ -122,7 +116,7 @@ class Transition(Moment):
         """It is no longer with the leader, or a worker."""
         x.active -= 1
         if program.writes[attempt.segment]:
-            count_down(self.state.granted, program.queues[attempt.segment])
+            decrement_count(self.state.granted, program.queues[attempt.segment])
 
     def park(self, x: Execution, scope: Scope, attempt: Attempt, stage: Stage) -> None:
         """It waits; with `due`, for its timer at the latest."""
@@ -132,7 +126,7 @@ class Transition(Moment):
         if stage in DECLARED_STAGES:
             count_wait(x, stage, 1, self.now)
         if self.slots_of:
-            self.look_at_slot(x, scope, attempt.segment)
+            self.mark_slot_changed(x, scope, attempt.segment)
         if attempt.due:
             key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
             self.fx.timers.append(TimerSet(key, attempt.due, attempt.wall))
@@ -147,7 +141,7 @@ class Transition(Moment):
         if self.state.level >= ANALYTICS_LEVEL:
             attempt.note_wait(self.now)
         if self.slots_of:
-            self.look_at_slot(x, scope, attempt.segment)
+            self.mark_slot_changed(x, scope, attempt.segment)
         if attempt.stage == Stage.BREAKER and attempt.name is not None:
             self.state.breakers.unpark(attempt.name, (x.number, attempt.segment, scope.path, x.id))
         if attempt.stop is not None and attempt.stop.by:
@@ -159,61 +153,61 @@ class Transition(Moment):
             attempt.due = 0.0
             attempt.wall = False
         if attempt.approvers is not None:
-            self.hold(x, -len(attempt.approvers))
+            self.count_bytes(x, -len(attempt.approvers))
             attempt.approvers = None
         if attempt.decided:
-            self.drop_decided(x, attempt)
+            self.drop_votes(x, attempt)
         attempt.name = None
 
     def drop_edit(self, x: Execution, attempt: Attempt) -> None:
         """An edited input is used up, and so is what was given at breakpoints."""
         stop = attempt.stop
         if stop is not None and (stop.inputs or stop.results):
-            self.hold(x, -sum(map(len, stop.values())))
-            attempt.stop = Stopped(stop.step, stop.by)
+            self.count_bytes(x, -sum(map(len, stop.values())))
+            attempt.stop = BreakpointStop(stop.step, stop.by)
         if attempt.edited is not None:
-            self.hold(x, -len(attempt.edited))
+            self.count_bytes(x, -len(attempt.edited))
             attempt.edited = None
 
     def drop_resume(self, x: Execution, attempt: Attempt) -> None:
         """The outcome of its last wait is used up."""
         if attempt.resume is not None:
-            self.hold(x, -len(attempt.resume))
+            self.count_bytes(x, -len(attempt.resume))
             attempt.resume = None
 
-    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: Phase) -> None:
+    def close(self, x: Execution, program: Program, scope: Scope, segment: int, phase: SegmentPhase) -> None:
         """The segment has no attempt any more."""
         if self.slots_of:
-            self.look_at_slot(x, scope, segment)
+            self.mark_slot_changed(x, scope, segment)
         attempt = scope.attempts.pop(segment)
         assert not attempt.dead, "who ends the wait of a dead letter takes it out"
         local = program.local[segment]
         scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | phase
         scope.unresolved -= 1
-        if (scope.body or scope.kept or scope.doubts) and phase == Phase.DONE:
+        if (scope.body or scope.kept or scope.doubts) and phase == SegmentPhase.DONE:
             if scope.kept:
-                self.forget_loop(x, scope, segment)
+                self.discard_loop_progress(x, scope, segment)
             if scope.body and 3 <= self.state.level < LEVEL_0_23 and program.writes[segment]:
-                end = doubts.key_suffix(x, program, scope, attempt)
+                end = in_doubt_writes.key_suffix(x, program, scope, attempt)
                 scope.doubts = scope.doubts or {}
                 scope.doubts[segment] = end  # if all of the body has to run anew: see loops.put_aside
             elif scope.doubts:
                 scope.doubts.pop(segment, None)
-        if x.retry_state is not None and phase == Phase.DONE:
+        if x.retry_state is not None and phase == SegmentPhase.DONE:
             retry_tracking.segment_done(x, program, segment, scope.path)
 
-    def hold(self, x: Execution, size: int) -> None:
+    def count_bytes(self, x: Execution, size: int) -> None:
         """Count bytes of values that the execution now holds (negative: no longer holds)."""
         x.held += size
         self.state.held += size
         self.state.tenants[x.tenant][1] += size
 
-    def refer(self, x: Execution, value: bytes) -> None:
+    def retain_payloads(self, x: Execution, value: bytes) -> None:
         """Call for every value that the execution gets: the payloads that it names are kept while it lives."""
-        if MARK in value:
+        if REFERENCE_MARKER in value:
             if x.payloads is None:
                 x.payloads = {}
-            self.state.payloads.refer(x.tenant, x.payloads, value)
+            self.state.payloads.add_references(x.tenant, x.payloads, value)
 
     def draw(self) -> float:
         """The next number of this batch in [0, 1): spread by the golden ratio from its chance."""
@@ -221,77 +215,77 @@ class Transition(Moment):
         return (self._chance + self._draws * _GOLDEN) % 1.0
 
     # recording.py
-    touch = recording.touch
-    outside = recording.outside
-    took = recording.took
-    record = recording.record
-    record_report = recording.record_report
-    begin_recording = recording.begin_recording
-    want_image = recording.want_image
-    take_images = recording.take_images
-    note_before = recording.note_before
+    touch = recorder.touch
+    read_external = recorder.read_external
+    record_lookup = recorder.record_lookup
+    record = recorder.record
+    record_report = recorder.record_report
+    begin_recording = recorder.begin_recording
+    request_image = recorder.request_image
+    take_images = recorder.take_images
+    record_previous = recorder.record_previous
 
     # askers.py
-    note_asker = askers.note_asker
+    record_initiator = initiators.record_initiator
 
     # opening.py
-    accept = opening.accept
-    limit_time = opening.limit_time
-    stop_time = opening.stop_time
-    let_time_run = opening.let_time_run
-    bring = opening.bring
-    open_roots = opening.open_roots
-    open_segment = opening.open_segment
-    make_ready = opening.make_ready
-    make_ready_again = opening.make_ready_again
-    may_run = opening.may_run
-    grant = opening.grant
+    accept = activation.accept
+    start_timeout = activation.start_timeout
+    suspend_timeout = activation.suspend_timeout
+    resume_timeout = activation.resume_timeout
+    make_live = activation.make_live
+    open_roots = activation.open_roots
+    open_segment = activation.open_segment
+    make_ready = activation.make_ready
+    make_ready_again = activation.make_ready_again
+    enqueue_attempt = activation.enqueue_attempt
+    grant = activation.grant
 
     # gate.py
-    why_full = gate.why_full
-    refusal_by_budget = gate.refusal_by_budget
-    begin = gate.begin
-    begin_fork = gate.begin_fork
-    begin_again = gate.begin_again
-    queue_again = gate.queue_again
-    leave_budget = gate.leave_budget
-    enter = gate.enter
-    pace_due = gate.pace_due
-    leave_gate = gate.leave_gate
-    go_on_after = gate.go_on_after
+    why_full = admission.why_full
+    refusal_by_budget = admission.refusal_by_budget
+    begin = admission.begin
+    begin_fork = admission.begin_fork
+    begin_again = admission.begin_again
+    queue_again = admission.queue_again
+    leave_budget = admission.leave_budget
+    admit_with_slot = admission.admit_with_slot
+    admit_after_rate = admission.admit_after_rate
+    leave_gate = admission.leave_gate
+    check_dependencies = admission.check_dependencies
 
     # limits.py
-    look_at_slots = limits.look_at_slots
-    look_at_slot = limits.look_at_slot
+    watch_slots = limits.watch_slots
+    mark_slot_changed = limits.mark_slot_changed
     ancestors_for = limits.ancestors_for
-    take_rate = limits.take_rate
+    reserve_rate = limits.reserve_rate
     settle_slots = limits.settle_slots
 
     # operators.py
-    pause = operators.pause
-    hold_back = operators.hold_back
-    park_at_breaker = operators.park_at_breaker
-    release_from_breaker = operators.release_from_breaker
-    unpause = operators.unpause
-    terminate = operators.terminate
-    give = operators.give
+    pause = operator_actions.pause
+    return_undispatched = operator_actions.return_undispatched
+    park_at_breaker = operator_actions.park_at_breaker
+    release_from_breaker = operator_actions.release_from_breaker
+    unpause = operator_actions.unpause
+    terminate = operator_actions.terminate
+    supply_result = operator_actions.supply_result
 
     # results.py
     report = results.report
     report_late = results.report_late
-    keep_shared = results.keep_shared
+    store_shared_state = results.store_shared_state
     record_end = results.record_end
-    bound_journal = results.bound_journal
+    enforce_journal_limit = results.enforce_journal_limit
 
     # resolving.py
-    resolved = resolving.resolved
-    scope_done = resolving.scope_done
-    reopen = resolving.reopen
+    propagate_resolution = resolution.propagate_resolution
+    scope_done = resolution.scope_done
+    reopen = resolution.reopen
 
     # waits.py
     wait = waits.wait
-    start_clock = waits.start_clock
-    park_at_most = waits.park_at_most
+    start_step_timeout = waits.start_step_timeout
+    park_with_timeout = waits.park_with_timeout
     refuse_wait = waits.refuse_wait
     fire = waits.fire
     resume = waits.resume
@@ -299,25 +293,25 @@ class Transition(Moment):
     signal = waits.signal
 
     # asking.py
-    open_question = asking.open_question
-    close_question = asking.close_question
-    remind = asking.remind
-    reminder_ended = asking.reminder_ended
+    open_approval = approval_requests.open_approval
+    close_approval = approval_requests.close_approval
+    remind = approval_requests.remind
+    reminder_ended = approval_requests.reminder_ended
 
     # breakpoints.py
-    stop_at = breakpoints.stop_at
+    hit_breakpoint = breakpoints.hit_breakpoint
     leave_breakpoints = breakpoints.leave_breakpoints
-    go_on = breakpoints.go_on
+    continue_from_breakpoint = breakpoints.continue_from_breakpoint
 
     # counting.py
-    count_decision = counting.count_decision
-    count_kept = counting.count_kept
-    drop_decided = counting.drop_decided
+    count_decision = approval_quorum.count_decision
+    count_buffered = approval_quorum.count_buffered
+    drop_votes = approval_quorum.drop_votes
 
     # children.py
     start_child = children.start_child
-    tell_parent = children.tell_parent
-    leave_child = children.leave_child
+    notify_parent = children.notify_parent
+    abandon_or_cancel_child = children.abandon_or_cancel_child
     wait_for_stopping_child = children.wait_for_stopping_child
 
     is_doomed = staticmethod(is_doomed)
@@ -325,44 +319,44 @@ class Transition(Moment):
     # loops.py
     spawn = loops.spawn
     drop_loop = loops.drop_loop
-    keep_loop = loops.keep_loop
-    keep_outcome = loops.keep_outcome
+    save_loop_progress = loops.save_loop_progress
+    save_outcome = loops.save_outcome
     restore_outcome = loops.restore_outcome
-    put_by = loops.put_by
-    forget_loop = loops.forget_loop
+    save_stopped_iteration = loops.save_stopped_iteration
+    discard_loop_progress = loops.discard_loop_progress
     late_result = loops.late_result
     body_ended = loops.body_ended
     end_loop = loops.end_loop
     subtree = loops.subtree
 
     # rounds.py
-    note = rounds.note
+    add_journal_entry = loop_summaries.add_journal_entry
 
     # doubts.py
-    note_doubt = doubts.note_doubt
-    note_error = doubts.note_error
+    note_doubt = in_doubt_writes.note_doubt
+    note_error = in_doubt_writes.note_error
 
     # failures.py
     fail_attempt = failures.fail_attempt
     lose = failures.lose
     give_more_memory = failures.give_more_memory
-    fail_for_good = failures.fail_for_good
+    fail_permanently = failures.fail_permanently
     fail_scope = failures.fail_scope
 
     # letters.py
-    note_failure = letters.note_failure
-    set_aside = letters.set_aside
-    take_letter = letters.take_letter
-    redrive_letter = letters.redrive_letter
-    resolve_letter = letters.resolve_letter
-    expire_letter = letters.expire_letter
-    purge_letter = letters.purge_letter
+    note_failure = dead_letters.note_failure
+    create_dead_letter = dead_letters.create_dead_letter
+    take_dead_letter = dead_letters.take_dead_letter
+    redrive_dead_letter = dead_letters.redrive_dead_letter
+    resolve_dead_letter = dead_letters.resolve_dead_letter
+    expire_dead_letter = dead_letters.expire_dead_letter
+    purge_dead_letter = dead_letters.purge_dead_letter
 
     # ending.py
-    end = ending.end
-    stop = ending.stop
-    withdraw = ending.withdraw
-    settle = ending.settle
-    finish = ending.finish
-    expire = ending.expire
-    tell_starter = ending.tell_starter
+    end = termination.end
+    stop = termination.stop
+    withdraw = termination.withdraw
+    settle = termination.settle
+    finish = termination.finish
+    expire = termination.expire
+    notify_trigger = termination.notify_trigger

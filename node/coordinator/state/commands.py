@@ -23,10 +23,10 @@ from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 import msgspec
 from msgspec import Struct
 
-from node.caller import Known
+from node.caller import LoggedCaller
 
 
-class Told(NamedTuple):
+class AuditDescription(NamedTuple):
     """What the audit log says of a command: the operation of the API that leads to it, and on what. Nothing of a value,
     an input or a reason that somebody typed."""
 
@@ -47,15 +47,15 @@ class Command(Struct, frozen=True, array_like=True):
         """Change the state, and answer. Raises Refusal before anything has changed, when it does not fit (any more)."""
         raise NotImplementedError
 
-    def told(self) -> Told | None:
+    def audit_description(self) -> AuditDescription | None:
         """Its line in the audit log, when somebody asked for it and it took effect."""
         raise NotImplementedError
 
 
-class Own(Command, frozen=True):
+class InternalCommand(Command, frozen=True):
     """The cluster's own work, or a step on the way to a command that is recorded: no line."""
 
-    def told(self) -> None:
+    def audit_description(self) -> None:
         """Nothing."""
 
 
@@ -69,10 +69,10 @@ class Batch(Struct, Generic[C], frozen=True, array_like=True, tag=1):
     chance: float  # in [0, 1): the source of jitter in this batch
     token: int  # the proposer's mark, by which it finds its waiting clients again
     commands: list[C]
-    callers: list[tuple[int, Known]] = []  # place of a command, and for whom it is: see run/audit.py
+    callers: list[tuple[int, LoggedCaller]] = []  # place of a command, and for whom it is: see run/audit.py
 
 
-class Part(Struct, frozen=True, array_like=True, tag=2, gc=False):
+class BatchPart(Struct, frozen=True, array_like=True, tag=2, gc=False):
     """A piece of an encoded Batch. Parts of one token come in order; the last one makes the batch take effect."""
 
     token: int
@@ -84,6 +84,6 @@ class Part(Struct, frozen=True, array_like=True, tag=2, gc=False):
 _encoder: Final = msgspec.msgpack.Encoder()
 
 
-def encode(entry: Batch[Any] | Part) -> bytes:
+def encode(entry: Batch[Any] | BatchPart) -> bytes:
     """Bytes of one Raft command. `Schema.decode` reads them."""
     return _encoder.encode(entry)

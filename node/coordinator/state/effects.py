@@ -7,14 +7,14 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.audit_chain import AuditRow
-from node.coordinator.state.deadletters import DeadLetter
-from node.coordinator.state.program import Program
-from node.coordinator.state.recordings import Moved
-from node.coordinator.state.state import Attempt, AttemptKey, Definition, Execution, Scope
+from node.coordinator.state.audit.audit_chain import AuditRow
+from node.coordinator.state.executions.deadletters import DeadLetter
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import NumberedEvent
+from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, StoredDefinition
 
 
-class Accepted(Struct, frozen=True, gc=False):
+class StartAccepted(Struct, frozen=True, gc=False):
     """Answer to Start. `execution` is None when the one that a repeated key led to is no longer live."""
 
     id: str
@@ -22,7 +22,7 @@ class Accepted(Struct, frozen=True, gc=False):
     deduplicated: bool = False
 
 
-class Refused(Struct, frozen=True):
+class CommandRefused(Struct, frozen=True):
     """Answer to a command that changed nothing; `code` is that of the error in node/errors.py, or its detail."""
 
     code: str
@@ -31,7 +31,7 @@ class Refused(Struct, frozen=True):
     retry_after_s: float = 1.0  # of an `overloaded`
 
 
-Answer = Accepted | Refused | Execution | object | None
+CommandResponse = StartAccepted | CommandRefused | Execution | object | None
 
 
 class TimerKey(Struct, frozen=True, array_like=True, gc=False):
@@ -48,7 +48,7 @@ ROW_TIMER: Final = -4
 ends at the first "/"."""
 
 
-class Ready(Struct, frozen=True, gc=False):
+class ReadyAttempt(Struct, frozen=True, gc=False):
     """An attempt that may be dispatched (ACTIVE) or asks for a grant (QUEUED). Stale once its `number` differs."""
 
     execution: Execution
@@ -66,16 +66,16 @@ class TimerSet(Struct, frozen=True, gc=False):
     wall: bool = False
 
 
-class Finished(Struct, frozen=True, gc=False):
+class FinishedExecution(Struct, frozen=True, gc=False):
     """An execution that has become terminal; nothing changes it any more."""
 
     execution: Execution
-    definition: Definition
+    definition: StoredDefinition
     rewritten_at: float = 0.0  # it had ended before: this takes the place of its record (store/rewritten.py)
     unrecorded: int = 0  # and this recording, which it had, is to be deleted
 
 
-class Recorded(Struct, frozen=True, array_like=True, gc=False):
+class FeatureRecord(Struct, frozen=True, array_like=True, gc=False):
     """What a feature keeps in history.db for as long as executions. `owner` names whose it is, `line` grows with each
     one of an owner; `number` is that of the newest execution then."""
 
@@ -98,12 +98,12 @@ class EndedChild(Struct, frozen=True, array_like=True, gc=False):
 class Effects(Struct):
     """Collected over one batch, each list in order of application. `answers` has one entry per command."""
 
-    answers: list[Answer]
-    ready: list[Ready]
+    answers: list[CommandResponse]
+    ready: list[ReadyAttempt]
     timers: list[TimerSet]
     timers_cleared: list[TimerSet]
     cancels: list[AttemptKey]
-    finished: list[Finished]
+    finished: list[FinishedExecution]
     touched: list[Execution]  # it is new, or something that a reader can see has changed
     dropped: int = 0  # reports that were fenced off
     breakers: list[str] = []  # commands have spoken of these
@@ -112,9 +112,9 @@ class Effects(Struct):
     held: list[AttemptKey] = []  # their execution was paused: not to be handed out any more
     audited: list[AuditRow] = []  # new records of the audit log
     ends: list[AttemptKey] = []  # writes beside a failure: not to be handed out; what runs may end
-    recorded: list[Recorded] = []  # for history.db, beside executions
-    moves: list[Moved] = []  # the same: of their recordings
-    rewritten: tuple[Finished, ...] = ()  # for history.db alone
+    recorded: list[FeatureRecord] = []  # for history.db, beside executions
+    moves: list[NumberedEvent] = []  # the same: of their recordings
+    rewritten: tuple[FinishedExecution, ...] = ()  # for history.db alone
     letters: tuple[DeadLetter, ...] = ()  # that have come, changed or gone
     workflows: tuple[str, ...] = ()  # the same of registered workflows, by their keys
     ended_children: list[EndedChild] = []  # the leader reads their records and proposes `ContinueChild`

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 from itertools import chain
 
-from node.coordinator.state.active_time import DECLARED_STAGES
-from node.coordinator.state.asked import WAITING
-from node.coordinator.state.breakers import Parked
-from node.coordinator.state.breakpoints import Breakpoints
-from node.coordinator.state.budgets import Line
-from node.coordinator.state.levels import LEVEL_0_23
-from node.coordinator.state.program import Program
-from node.coordinator.state.slots import Slots
+from node.coordinator.state.cost.budgets import BudgetQueueKey
+from node.coordinator.state.executions.active_time import DECLARED_STAGES
+from node.coordinator.state.executions.approval_request import WAITING
+from node.coordinator.state.executions.breakpoints import Breakpoints
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.flow_control.breakers import ParkedAttempt
+from node.coordinator.state.flow_control.slots import SlotIndex
 from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
     Gate,
-    Phase,
+    SegmentPhase,
     Stage,
     State,
     Stopwatch,
-    bytes_begun,
+    budget_queue_key,
     executions_without_next_step,
     held_bytes,
     index_all_slots,
     is_doomed,
-    line_of,
     parent_scope,
+    partial_body_bytes,
     scopes_of,
 )
 
@@ -39,7 +39,7 @@ def check_invariants(state: State) -> None:
     tenants: dict[str, list[int]] = {}
     references: dict[bytes, int] = dict.fromkeys(state.definitions, 0)
     state.workflows.check_invariants()
-    assert {(side, id) for side, waiting in state.unjudged.items() for id in waiting} == {
+    assert {(side, id) for side, waiting in state.canary_pending.items() for id in waiting} == {
         ((x.tenant, x.workflow_id, x.release, x.workflow_version), x.id)
         for x in state.executions.values()
         if x.release
@@ -70,10 +70,10 @@ def check_invariants(state: State) -> None:
     assert runs == {row: list(live) for row, live in state.runs.items()}, "the runs of starters are others"
     assert tenants == state.tenants, f"tenants: counted {tenants}, kept {state.tenants}"
     state.keyed.check_invariants()
-    anew = Slots()
+    rebuilt = SlotIndex()
     for x in state.executions.values():
-        index_all_slots(anew, x, state.definitions[x.plan].program)
-    assert anew.as_compared() == state.slots.as_compared(), "the index of slots is not what the stages say"
+        index_all_slots(rebuilt, x, state.definitions[x.plan].program)
+    assert rebuilt.as_compared() == state.slots.as_compared(), "the index of slots is not what the stages say"
     assert breaker_index(state) == state.breakers.parked, "what breakers hold is not what the stages say"
     state.membership.check_invariants()
     referred = [each.payloads or () for rows in (state.executions, state.packages) for each in rows.values()]
@@ -134,29 +134,30 @@ def _check_stopwatch(x: Execution) -> None:
 
 def _check_budgets(state: State) -> None:
     state.budgets.check_invariants()
-    held: dict[Line, dict[str, int]] = {}
+    waiting: dict[BudgetQueueKey, dict[str, int]] = {}
     for x in state.executions.values():
         if x.gate == Gate.BUDGET:
-            held.setdefault(line_of(x), {})[x.id] = x.number
+            waiting.setdefault(budget_queue_key(x), {})[x.id] = x.number
             assert not x.attempts, "it has not begun"
             assert not x.deadline, "its time has not begun"
-    assert held == state.budgets.held, "what budgets hold is not what the gates say"
+    assert waiting == state.budgets.waiting, "what budgets hold is not what the gates say"
 
 
 def _check_breakpoints(state: State) -> None:
     state.breakpoints.check_invariants()
-    anew = Breakpoints()
+    rebuilt = Breakpoints()
     for x in state.executions.values():
         for scope in scopes_of(x):
             for segment, attempt in scope.attempts.items():
                 by = attempt.stop.by if attempt.stop is not None else ()
                 assert bool(by) == (attempt.stage == Stage.BREAKPOINT)
                 if by:
-                    anew.hold(x.tenant, by, x.id, (segment, scope.path))
-    kept = state.breakpoints
-    assert (anew.holding, anew.stopped) == (kept.holding, kept.stopped), (
-        "what breakpoints hold is not what the stages say"
-    )
+                    rebuilt.add_paused(x.tenant, by, x.id, (segment, scope.path))
+    stored = state.breakpoints
+    assert (rebuilt.paused_attempts, rebuilt.paused_counts) == (
+        stored.paused_attempts,
+        stored.paused_counts,
+    ), "what breakpoints hold is not what the stages say"
 
 
 def _check_dead_letters(state: State) -> None:
@@ -180,9 +181,9 @@ def _check_execution(
 ) -> None:
     assert execution.status == "", "a terminal execution is not live"
     assert held_bytes(execution) == execution.held, f"holds {held_bytes(execution)}, kept {execution.held}"
-    for asked in execution.closed or ():
-        assert asked.status != WAITING
-        assert asked.size == sum(map(len, asked.values()))
+    for approval in execution.closed or ():
+        assert approval.status != WAITING
+        assert approval.size == sum(map(len, approval.values()))
     active = loops = 0
     parked = int(execution.gate != Gate.OPEN)
     assert (execution.gate == Gate.RATE) == (execution.gate_due > 0)
@@ -196,9 +197,9 @@ def _check_execution(
             if body != scope.body:
                 continue
             phase = scope.phases[program.local[segment]] & PHASE_MASK
-            if phase == Phase.OPEN:
+            if phase == SegmentPhase.OPEN:
                 open_segments.add(segment)
-            if phase in (Phase.OPEN, Phase.UNRESOLVED):
+            if phase in (SegmentPhase.OPEN, SegmentPhase.UNRESOLVED):
                 unresolved += 1
         unresolved += sum(  # a scope is not done while one of its reminders runs
             body in program.reminders
@@ -213,9 +214,9 @@ def _check_execution(
             and not is_doomed(execution, program, scope)
         ):
             parent = parent_scope(execution, program, scope)
-            asks = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
-            assert asks is not None, "only steps that wait remind"
-            assert asks.asked is not None, "only open questions remind"
+            waiting_attempt = parent.attempts.get(program.loop_of[scope.body]) if parent is not None else None
+            assert waiting_attempt is not None, "only steps that wait remind"
+            assert waiting_attempt.asked is not None, "only open questions remind"
         assert open_segments == set(scope.attempts)
         for segment, attempt in scope.attempts.items():
             assert attempt.segment == segment
@@ -252,24 +253,24 @@ def _check_execution(
                 assert children == loop.running
                 assert loop.done + loop.running == loop.started <= len(loop.items)
                 assert loop.size <= sum(map(len, loop.results))
-                assert loop.begun_bytes == sum(map(bytes_begun, (loop.begun or {}).values()))
+                assert loop.begun_bytes == sum(map(partial_body_bytes, (loop.begun or {}).values()))
     assert (active, parked) == (execution.active, execution.parked)
-    stands = any(
+    is_suspended = any(
         a.stage in (Stage.DEAD, Stage.BREAKPOINT)
         for scope in scopes_of(execution)
         for a in scope.attempts.values()
     )
-    assert not (execution.deadline and stands) or execution.ending, "its time stands still"
-    assert not execution.deadline_left or stands or execution.ending, "its time goes on"
+    assert not (execution.deadline and is_suspended) or execution.ending, "its time stands still"
+    assert not execution.deadline_left or is_suspended or execution.ending, "its time goes on"
     if execution.ending:
         assert parked == 0
         assert active > 0
         assert loops == 0
 
 
-def breaker_index(state: State) -> dict[str, list[Parked]]:
+def breaker_index(state: State) -> dict[str, list[ParkedAttempt]]:
     """What breakers hold, from the stages of attempts."""
-    found: dict[str, list[Parked]] = {}
+    found: dict[str, list[ParkedAttempt]] = {}
     for x in state.executions.values():
         for scope in scopes_of(x):
             for segment, attempt in scope.attempts.items():

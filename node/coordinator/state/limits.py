@@ -8,15 +8,15 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.access import AccessLimits
-from node.coordinator.state.deadletters import DeadLetterLimits
-from node.coordinator.state.keyed import KeyedLimits
-from node.coordinator.state.members import MembersLimits
-from node.coordinator.state.payloads import PayloadLimits
-from node.coordinator.state.requests import RequestLimits
-from node.coordinator.state.rights import RightsLimits
-from node.coordinator.state.usage import UsageLimits
-from node.coordinator.state.vault import VaultLimits
+from node.coordinator.state.auth.access import AccessLimits
+from node.coordinator.state.auth.change_requests import RequestLimits
+from node.coordinator.state.auth.rbac import RightsLimits
+from node.coordinator.state.cluster.members import MembersLimits
+from node.coordinator.state.cost.usage import UsageLimits
+from node.coordinator.state.executions.deadletters import DeadLetterLimits
+from node.coordinator.state.flow_control.keyed_state import KeyedLimits
+from node.coordinator.state.resources.payloads import PayloadLimits
+from node.coordinator.state.resources.vault import VaultLimits
 
 
 class KvLimits(Struct, array_like=True, frozen=True, kw_only=True):

@@ -8,9 +8,9 @@ class Refusal(Exception):
     is answered with; `limit` names the bound of an `overloaded`. `bars_next`: the command behind this one in its entry
     is refused with it."""
 
-    def __init__(self, code: str, message: str, limit: str = "", bars_next: bool = False) -> None:
+    def __init__(self, code: str, message: str, limit: str = "", refuses_next: bool = False) -> None:
         super().__init__(message)
         self.code = code
         self.message = message
         self.limit = limit
-        self.bars_next = bars_next
+        self.bars_next = refuses_next

@@ -7,35 +7,35 @@ from typing import Any, Final, Union
 
 import msgspec
 
-from node.coordinator.state.access import API_TOKENS, QUOTAS
-from node.coordinator.state.audit_chain import AUDIT_HEAD
-from node.coordinator.state.audit_segments import SEGMENTS
-from node.coordinator.state.breakers import BREAKERS
-from node.coordinator.state.breakpoints import BREAKPOINTS
-from node.coordinator.state.budgets import BUDGETS
-from node.coordinator.state.commands import Batch, Command, Part
-from node.coordinator.state.data_classes import CLASSES, KEPT_MARKS
-from node.coordinator.state.deadletters import LETTERS, TOTALS
-from node.coordinator.state.holds import HELD_PAYLOADS, HOLDS
-from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS
-from node.coordinator.state.keyed import CACHE, RATES
-from node.coordinator.state.levels import LEVEL as LEVEL_OF_CORE
-from node.coordinator.state.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
-from node.coordinator.state.node_time import COUNTED_AT, NODE_TIME
-from node.coordinator.state.packages import PACKAGES
-from node.coordinator.state.payloads import PAYLOADS
-from node.coordinator.state.principals import PRINCIPALS
-from node.coordinator.state.regions import DRAINED, DRILLS, HOME
-from node.coordinator.state.releases import COUNTS
-from node.coordinator.state.requests import REQUESTS
-from node.coordinator.state.rights import GRANTS, RULE_TEXTS
+from node.coordinator.state.audit.audit_chain import AUDIT_HEAD
+from node.coordinator.state.audit.audit_segments import SEGMENTS
+from node.coordinator.state.auth.access import API_TOKENS, QUOTAS
+from node.coordinator.state.auth.change_requests import REQUESTS
+from node.coordinator.state.auth.principals import PRINCIPALS
+from node.coordinator.state.auth.rbac import GRANTS, RULE_TEXTS
+from node.coordinator.state.cluster.members import CLIENTS, MEMBERS, REMOVED, TOKENS, TRUST
+from node.coordinator.state.cluster.regions import DRAINED, DRILLS, HOME
+from node.coordinator.state.commands import Batch, BatchPart, Command
+from node.coordinator.state.cost.budgets import BUDGETS
+from node.coordinator.state.cost.node_time import COUNTED_AT, NODE_TIME
+from node.coordinator.state.cost.usage import USAGE
+from node.coordinator.state.executions.breakpoints import BREAKPOINTS
+from node.coordinator.state.executions.deadletters import DEAD_LETTERS, TOTALS
+from node.coordinator.state.feature_levels import LEVEL as LEVEL_OF_CORE
+from node.coordinator.state.flow_control.breakers import BREAKERS
+from node.coordinator.state.flow_control.keyed_state import CACHE, RATES
+from node.coordinator.state.privacy.data_classes import CLASSES, STORED_CLASSIFICATIONS
+from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS
+from node.coordinator.state.privacy.legal_holds import HELD_PAYLOADS, HOLDS
+from node.coordinator.state.resources.packages import PACKAGES
+from node.coordinator.state.resources.payloads import PAYLOADS
+from node.coordinator.state.resources.releases import COUNTS
+from node.coordinator.state.resources.vault import VAULT
+from node.coordinator.state.resources.workflows import DELETED, WORKFLOWS
 from node.coordinator.state.state import DEDUPE, DEFINITIONS, LEVEL, PAUSED_QUEUES, State
-from node.coordinator.state.tables import Single, Table
-from node.coordinator.state.usage import USAGE
-from node.coordinator.state.vault import VAULT
-from node.coordinator.state.workflows import DELETED, WORKFLOWS
+from node.coordinator.state.tables import SingleRowTable, Table
 
-Tables = Sequence[Table[Any] | Single]
+Tables = Sequence[Table[Any] | SingleRowTable]
 
 CORE: Final[Tables] = (
     LEVEL,  # first: whoever does not speak it reads no further
@@ -58,14 +58,14 @@ CORE: Final[Tables] = (
     COUNTED_AT,
     API_TOKENS,
     QUOTAS,
-    LETTERS,
+    DEAD_LETTERS,
     TOTALS,
     AUDIT_HEAD,
     RULE_TEXTS,
     GRANTS,
     REQUESTS,
     CLASSES,
-    KEPT_MARKS,
+    STORED_CLASSIFICATIONS,
     HOLDS,
     HELD_PAYLOADS,
     KEY_ROWS,
@@ -91,8 +91,8 @@ class Schema:
         self.commands = tuple(commands)
         self._levels = {each.__struct_config__.tag: each.feature_level for each in commands}
         known: Any = Union[self.commands]  # noqa: UP007 - made here
-        self.decode: Callable[[bytes], Batch[Any] | Part] = msgspec.msgpack.Decoder(
-            Batch[known] | Part
+        self.decode: Callable[[bytes], Batch[Any] | BatchPart] = msgspec.msgpack.Decoder(
+            Batch[known] | BatchPart
         ).decode
         """One entry of the log. Raises msgspec.DecodeError for what this version does not know: then the replica must
         stop."""

@@ -17,45 +17,51 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from node.coordinator.state.access import Access
-from node.coordinator.state.asked import Asked
-from node.coordinator.state.audit_chain import AuditChain
-from node.coordinator.state.audit_segments import Segments
-from node.coordinator.state.breakers import Breakers
-from node.coordinator.state.breakpoints import Breakpoints, Stopped
-from node.coordinator.state.budgets import Budgets, Line
-from node.coordinator.state.data_classes import DataClasses
-from node.coordinator.state.deadletters import DeadLetters, Failure
-from node.coordinator.state.holds import Holds
-from node.coordinator.state.journal import Entry, Steps, Waits
-from node.coordinator.state.key_rows import KeyRows
-from node.coordinator.state.keyed import Keyed
+from node.coordinator.state.audit.audit_chain import AuditChain
+from node.coordinator.state.audit.audit_segments import AuditSegments
+from node.coordinator.state.auth.access import AccessTables
+from node.coordinator.state.auth.change_requests import ChangeRequests
+from node.coordinator.state.auth.rbac import RbacTables
+from node.coordinator.state.cluster.members import MembershipTables
+from node.coordinator.state.cluster.members import PauseInfo as PauseInfo
+from node.coordinator.state.cluster.regions import RegionTables
+from node.coordinator.state.cost.budgets import BudgetQueueKey, Budgets
+from node.coordinator.state.cost.node_time import NodeTime
+from node.coordinator.state.cost.usage import UsageTable
+from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.breakpoints import Breakpoints, BreakpointStop
+from node.coordinator.state.executions.deadletters import AttemptFailure, DeadLetters
+from node.coordinator.state.executions.journal import JournalEntry, Steps, Waits
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import RulesInForce, rules_in_force
+from node.coordinator.state.executions.retry_state import RetryState
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.flow_control.breakers import Breakers
+from node.coordinator.state.flow_control.keyed_state import KeyedState
+from node.coordinator.state.flow_control.slots import (
+    Ancestor,
+    SlotIndex,
+    SlotKey,
+    SlotLocation,
+    slot_locations,
+)
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.members import Membership
-from node.coordinator.state.members import Paused as Paused
-from node.coordinator.state.node_time import NodeTime
-from node.coordinator.state.packages import KeptPackages
-from node.coordinator.state.payloads import Payloads
-from node.coordinator.state.program import Program
-from node.coordinator.state.recordings import RulesInForce, rules_in_force
-from node.coordinator.state.regions import Regions
-from node.coordinator.state.releases import Counts, CountsKey
-from node.coordinator.state.requests import Requests
-from node.coordinator.state.retry_state import RetryState
-from node.coordinator.state.rights import Rights
-from node.coordinator.state.slots import Ancestor, SlotKey, Slots, Spot, spots_of
-from node.coordinator.state.starter import Starter
-from node.coordinator.state.tables import Columns, Rows, Single, Stored, Table, encode
-from node.coordinator.state.usage import UsageTable
-from node.coordinator.state.vault import Vault
-from node.coordinator.state.workflows import NO_DRAW, Deleted, Workflows
-from workflow.messages import ControlPlan, Marks, Size, Spawn, StepError
+from node.coordinator.state.privacy.data_classes import DataClasses
+from node.coordinator.state.privacy.key_rows import KeyRows
+from node.coordinator.state.privacy.legal_holds import LegalHolds
+from node.coordinator.state.resources.packages import StoredPackages
+from node.coordinator.state.resources.payloads import PayloadTable
+from node.coordinator.state.resources.releases import CountsKey, ReleaseCounts
+from node.coordinator.state.resources.vault import VaultTable
+from node.coordinator.state.resources.workflows import NO_DRAW, DeletedWorkflow, WorkflowRows
+from node.coordinator.state.tables import Columns, Rows, SingleRowTable, SqliteTable, Table, encode
+from node.language.messages import ControlPlan, ResourceSize, Spawn, StepError, WorkflowClassification
 
 ScopeKey = tuple[int, tuple[int, ...]]  # (body, loop path)
 AttemptKey = tuple[str, int, tuple[int, ...], int]  # (execution, segment, loop path, attempt)
 
 
-class Phase(IntEnum):
+class SegmentPhase(IntEnum):
     """What has become of a segment in its scope. Bit 4 of the same byte: a live flow edge has arrived."""
 
     UNRESOLVED = 0
@@ -87,7 +93,7 @@ class Stage(IntEnum):
     DEAD = 10  # failed for good, and waits as a dead letter; `Attempt.dead` is its number
 
 
-_NOTED: Final = frozenset(
+_RECORDED_WAIT_STAGES: Final = frozenset(
     {Stage.SIGNAL, Stage.CHILD, Stage.HELD, Stage.SLOT, Stage.RATE, Stage.BREAKER, Stage.BREAKPOINT}
 )
 WAITS_MAX: Final = 16
@@ -106,7 +112,7 @@ class Gate(IntEnum):
     BUDGET = 5  # one is used up (budgets.py); from feature level 14 on
 
 
-class Loop(Struct, array_like=True):
+class LoopState(Struct, array_like=True):
     """Bodies that a loop step asked for; `results[i]` is b"" until item i is done."""
 
     items: list[bytes]
@@ -122,7 +128,7 @@ class Loop(Struct, array_like=True):
     broken: StepError | None = None  # more failed than are tolerated: ends when those that run have ended
     digest: bytes = b""  # of its items, where it may go on after it has failed
     failed_at: list[int] | None = None  # items that failed, where it may
-    begun: dict[int, Body] | None = None  # what items have done that did not end well, for another try
+    begun: dict[int, LoopBody] | None = None  # what items have done that did not end well, for another try
     is_summed: bool = False  # the history has no room for its rounds (run/rounds.py)
     size: int = 0  # bytes of its results
     is_bare: bool = False  # items are without their `outer`
@@ -130,7 +136,7 @@ class Loop(Struct, array_like=True):
     keys: dict[str, list[str]] | None = None  # see `Spawn`; from level 20 on
 
 
-def spawn_of(loop: Loop) -> Spawn:
+def spawn_of(loop: LoopState) -> Spawn:
     """Return the request that starts this loop again. Its `step` is 0, and the caller replaces it."""
     return Spawn(
         0,
@@ -144,7 +150,7 @@ def spawn_of(loop: Loop) -> Spawn:
     )
 
 
-class Kept(Struct, array_like=True):
+class SavedLoopProgress(Struct, array_like=True):
     """The progress of a loop that failed: the results by item, with b"" for the missing ones.
 
     From feature level 20, an empty `digest` marks the progress of a `while_loop` (`spawn` is its unfinished round), or
@@ -153,7 +159,7 @@ class Kept(Struct, array_like=True):
 
     digest: bytes
     results: list[bytes]
-    begun: dict[int, Body] | None = None  # of the missing ones: those that have done something
+    begun: dict[int, LoopBody] | None = None  # of the missing ones: those that have done something
     outcome: bytes | None = (
         None  # all ended, and the step failed afterwards: what it is given in place of another run
     )
@@ -167,7 +173,7 @@ class Kept(Struct, array_like=True):
     is_fallback: bool = False  # a retry that computes other items uses `spawn` or `outcome`; from level 20
 
 
-class Brought(Struct, array_like=True, frozen=True):
+class InheritedProgress(Struct, array_like=True, frozen=True):
     """What a segment had behind it at the event that its execution was forked from: see run/brought.py."""
 
     given: tuple[int, ...] = ()  # its first steps that have their results: a task gets them
@@ -181,7 +187,7 @@ class Brought(Struct, array_like=True, frozen=True):
     items_before: int = 0
 
 
-class Decided(Struct, array_like=True, frozen=True):
+class ApprovalVote(Struct, array_like=True, frozen=True):
     """Somebody has agreed to an approval that needs more people."""
 
     by: str  # their login
@@ -202,7 +208,7 @@ class Attempt(Struct, array_like=True):
     wall: bool = False  # `due` is wall time
     name: str | None = None  # of the signal, or the child's id
     resume: bytes | None = None
-    loop: Loop | None = None
+    loop: LoopState | None = None
     heartbeat: bytes | None = None
     expires: float = 0.0  # cluster time at which a step that waits has used up its timeout_s; 0: no limit
     lost: int = 0  # times that a pure or read task was lost, by whosever fault
@@ -211,7 +217,7 @@ class Attempt(Struct, array_like=True):
     edited: bytes | None = (
         None  # the value that it gets in place of the one result, or the item, that it sees
     )
-    errors: list[Failure] | None = None  # the last failures, where the policy makes dead letters
+    errors: list[AttemptFailure] | None = None  # the last failures, where the policy makes dead letters
     used: bytes | None = None  # encoded Usage of its reports, until an entry of the journal takes it
     items_before: int = (
         0  # of earlier rounds of its loop: each round has paths, and so fences and keys, of its own
@@ -219,14 +225,14 @@ class Attempt(Struct, array_like=True):
     approvers: bytes | None = None  # while it waits: who may decide, where that is computed; encoded texts
     digest: bytes = b""  # of the loop whose outcome `resume` is, where that counts for another try
     is_unsure: bool = False  # its earlier tries may have taken effect under the same idempotency key
-    decided: list[Decided] | None = None  # while it waits: who has agreed so far, in their order
-    asked: Asked | None = None  # while an approval waits that has more to it than yes or no
+    decided: list[ApprovalVote] | None = None  # while it waits: who has agreed so far, in their order
+    asked: ApprovalRequest | None = None  # while an approval waits that has more to it than yes or no
     node: str | None = None  # that has reported last; from feature level 13 on, as the next
     waits: Waits | None = None  # both until an entry of the journal takes them
     memory: int = (
         0  # that it gets after `out_of_memory`; 0: what its policy asks for. From feature level 14 on
     )
-    stop: Stopped | None = None  # from feature level 17 on
+    stop: BreakpointStop | None = None  # from feature level 17 on
 
     def take_used(self) -> bytes | None:
         """For an entry of the journal that tells of its end."""
@@ -246,7 +252,7 @@ class Attempt(Struct, array_like=True):
     def note_wait(self, now: float) -> None:
         """It leaves its stage. Above WAITS_MAX the time is added to the last wait of the same kind."""
         stage, waits = int(self.stage), self.waits or ()
-        if stage not in _NOTED or now <= self.since:
+        if stage not in _RECORDED_WAIT_STAGES or now <= self.since:
             return
         same = [at for at, wait in enumerate(waits) if wait[0] == stage]
         if same and len(waits) >= WAITS_MAX:
@@ -260,7 +266,7 @@ class Attempt(Struct, array_like=True):
             self.waits = (*waits, (stage, self.since, now))
 
 
-class _Run(Struct, array_like=True):
+class _ScopeBase(Struct, array_like=True):
     """One run of a set of segments: the root, or a loop body for one item. New fields go to both kinds: what is here
     comes first in each of them."""
 
@@ -275,20 +281,20 @@ class _Run(Struct, array_like=True):
     failed: StepError | None = None  # a loop body that waits for its last active attempts to report
 
 
-class Body(_Run, array_like=True):
+class LoopBody(_ScopeBase, array_like=True):
     """A loop's body for one item. `chosen`, `kept` and `doubts` are what an Execution has for the root; `doubts` has
     the keys of what was certainly written, too."""
 
     chosen: list[int] | None = None
-    kept: dict[int, Kept] | None = None
+    kept: dict[int, SavedLoopProgress] | None = None
     doubts: dict[int, str] | None = None
     is_summed: bool = False  # its steps leave no entries in the history when all goes well
-    brought: dict[int, Brought] | None = None  # by segment; from feature level 15 on
+    brought: dict[int, InheritedProgress] | None = None  # by segment; from feature level 15 on
     loop_edits: int = 0  # `RetryState.loop_edits` when it started; part of its keys. From level 20
     item_keys: dict[str, str] | None = None  # its item's policy keys, by expression; from level 20 on
 
 
-class Parent(Struct, array_like=True, frozen=True):
+class ParentAttempt(Struct, array_like=True, frozen=True):
     """The attempt that started this execution and waits for its end."""
 
     id: str
@@ -308,7 +314,7 @@ class Stopwatch(Struct, array_like=True, gc=False):
     children: int = 0  # how many of them wait for a child
 
 
-class Migrated(Struct, array_like=True, frozen=True):
+class MigrationState(Struct, array_like=True, frozen=True):
     """Of an execution that has moved to another version of its workflow."""
 
     times: int  # a command that names its steps by number says under which count it was made
@@ -316,7 +322,7 @@ class Migrated(Struct, array_like=True, frozen=True):
     unkept: str = ""  # a step that has changed the shared state when nothing was to read that
 
 
-class Execution(_Run, array_like=True, kw_only=True):
+class Execution(_ScopeBase, array_like=True, kw_only=True):
     """A live execution; as a Scope it is its own root."""
 
     id: str
@@ -329,10 +335,10 @@ class Execution(_Run, array_like=True, kw_only=True):
     priority: int
     tags: dict[str, str]
     tenant: str
-    journal: list[Entry]
+    journal: list[JournalEntry]
     active: int = 0  # attempts that are ACTIVE, and children whose writes a cancellation waits for
     parked: int = 0  # attempts in every other stage but LOOP
-    scopes: dict[ScopeKey, Body] | None = None
+    scopes: dict[ScopeKey, LoopBody] | None = None
     shared: bytes | None = None  # level 1: shared state of the steps
     started_at: float = 0.0
     finished_at: float = 0.0
@@ -345,10 +351,10 @@ class Execution(_Run, array_like=True, kw_only=True):
     signal_ids: dict[str, None] | None = None
     held: int = 0  # bytes of values kept
     generation: int = 0  # of idempotency keys: grows with a redrive
-    parent: Parent | None = None
+    parent: ParentAttempt | None = None
     depth: int = 0  # of nested executions; 0: nobody's child
     payloads: dict[bytes, None] | None = None  # those that a value of it has named, by hash
-    paused: Paused | None = None
+    paused: PauseInfo | None = None
     operations: list[str] | None = None  # keys of the last operations on it: a repetition changes nothing
     deadline_left: float = 0.0  # of its time limit, which stands still while a step waits for a person
     chosen: list[int] | None = None  # at the root: see run/resolving.py
@@ -359,19 +365,19 @@ class Execution(_Run, array_like=True, kw_only=True):
     trace: str = ""  # of what started it (trace_ids); "": it is not traced
     loops_again: int = 0  # how often a loop began anew: with the paths and keys of before, and higher numbers
     error_chars: int = 0  # of error texts in the journal that are whole
-    kept: dict[int, Kept] | None = (
+    kept: dict[int, SavedLoopProgress] | None = (
         None  # of loops that failed, by segment: a retry goes on at what is missing
     )
     doubts: dict[int, str] | None = (
         None  # segments that may have written, and the key's end: see run/doubts.py
     )
-    starter: Starter | None = None  # nobody asked for it: what has started it, and is told of its end
+    starter: TriggerOrigin | None = None  # nobody asked for it: what has started it, and is told of its end
     late_at: float = 0.0  # wall time from which it is late by its starter; 0: never, or it was told
     started_by: tuple[str, ...] | None = (
         None  # logins, see run/askers.py; None: it began below feature level 5
     )
     by_admin: bool = False  # one of them may make API tokens, and so be several logins
-    closed: list[Asked] | None = None  # its last questions that are not open any more, oldest first
+    closed: list[ApprovalRequest] | None = None  # its last questions that are not open any more, oldest first
     key_rows: list[bytes] | None = (
         None  # its own, then those of what it was forked from; None: nothing is marked
     )
@@ -379,12 +385,12 @@ class Execution(_Run, array_like=True, kw_only=True):
     draw: int = NO_DRAW  # its side in releases, and that of its children; without one it is that of its id
     release: int = 0  # number of the release of its workflow that has yet to count it (run/judged.py)
     is_migrating: bool = False  # nothing is handed out, as in a pause; from level 10 on, as the next
-    migrated: Migrated | None = None
+    migrated: MigrationState | None = None
     recording: int = 0  # the number that it was accepted under; 0: none. From level 15 on, as all below
     moves: int = 0  # in its recording
     told: int = 0  # reports since the last of them that its journal tells in full (run/moves.py)
     rules: int = 0  # mark of those that its recording has noted last
-    brought: dict[int, Brought] | None = (
+    brought: dict[int, InheritedProgress] | None = (
         None  # by segment; None: it is no fork that passes gates as a start does
     )
     has_new_inputs: bool = False  # `shared` was begun with others, by the execution that it was forked from
@@ -400,10 +406,10 @@ class Execution(_Run, array_like=True, kw_only=True):
     stopwatch: Stopwatch | None = None  # None until its first declared wait
 
 
-Scope = Execution | Body
+Scope = Execution | LoopBody
 
 
-class Definition(Struct):
+class StoredDefinition(Struct):
     """A compiled definition. `references`: live executions and registered versions that need it."""
 
     payload: bytes
@@ -412,7 +418,7 @@ class Definition(Struct):
     references: int = 0
 
 
-class Dedupe(Struct, array_like=True, frozen=True, gc=False):
+class DedupeRecord(Struct, array_like=True, frozen=True, gc=False):
     """What a start under an idempotency key led to. `digest` tells a repetition from another request."""
 
     execution_id: str
@@ -421,7 +427,7 @@ class Dedupe(Struct, array_like=True, frozen=True, gc=False):
     number: int  # keys are forgotten in this order
 
 
-SENT: Final = "\n"
+SENDER_KEY_SUFFIX: Final = "\n"
 """Behind the tenant of a key that a sender has made, and no client: no tenant is called so (run/request_keys.py)."""
 
 encode_execution: Final = msgspec.msgpack.Encoder().encode
@@ -441,6 +447,7 @@ class State:
         "breakers",
         "breakpoints",
         "budgets",
+        "canary_pending",
         "changed",
         "classes",
         "deadletters",
@@ -476,13 +483,12 @@ class State:
         "sent",
         "slots",
         "tenants",
-        "unjudged",
         "usage",
         "vault",
         "workflows",
     )
 
-    def __init__(self, tables: Iterable[Table[Any] | Single] = ()) -> None:
+    def __init__(self, tables: Iterable[Table[Any] | SingleRowTable] = ()) -> None:
         """`tables`: those of features are among them; `Table.of` finds their rows."""
         self.more: dict[str, Rows[Any, Any]] = {
             each.name: each.rows() for each in tables if isinstance(each, Table) and not each.at
@@ -490,13 +496,13 @@ class State:
         self.now: float = 0.0  # cluster time of the last applied batch
         self.accepted: int = 0  # executions ever accepted
         self.executions: dict[str, Execution] = {}  # in order of acceptance
-        self.definitions: Rows[bytes, Definition] = Rows()
-        self.workflows = Workflows()
-        self.deleted_workflows: Rows[str, Deleted] = Rows()
-        self.release_counts: Rows[CountsKey, Counts] = Rows()
-        self.unjudged: dict[tuple[str, str, int, int | None], dict[str, Execution]] = {}
+        self.definitions: Rows[bytes, StoredDefinition] = Rows()
+        self.workflows = WorkflowRows()
+        self.deleted_workflows: Rows[str, DeletedWorkflow] = Rows()
+        self.release_counts: Rows[CountsKey, ReleaseCounts] = Rows()
+        self.canary_pending: dict[tuple[str, str, int, int | None], dict[str, Execution]] = {}
         """(tenant, workflow, release, version) -> live executions that it has yet to count, in order of acceptance."""
-        self.dedupe: Rows[tuple[str, str], Dedupe] = Rows()
+        self.dedupe: Rows[tuple[str, str], DedupeRecord] = Rows()
         self.dedupe_order: deque[tuple[str, str]] = deque()  # of clients' keys, oldest first
         self.dedupe_counts: dict[str, int] = {}
         self.sent: dict[str, deque[tuple[str, str]]] = {}  # the other ones, by tenant and SENT
@@ -504,31 +510,31 @@ class State:
         self.queued: dict[str, int] = {}  # queue -> write attempts that are QUEUED
         self.held: int = 0  # of values held by live executions
         self.tenants: dict[str, list[int]] = {}  # tenant -> [live executions, bytes of values they hold]
-        self.keyed = Keyed()
-        self.slots = Slots()
+        self.keyed = KeyedState()
+        self.slots = SlotIndex()
         self.runs: dict[tuple[str, str, str], dict[str, Execution]] = {}
         """(table, tenant, name) of a starter -> its live executions, in order of acceptance."""
-        self.membership = Membership()
-        self.regions = Regions()
-        self.payloads = Payloads()
-        self.packages = KeptPackages()
+        self.membership = MembershipTables()
+        self.regions = RegionTables()
+        self.payloads = PayloadTable()
+        self.packages = StoredPackages()
         self.deadletters = DeadLetters()
         self.breakers = Breakers()
         self.breakpoints = Breakpoints()
-        self.vault = Vault()
+        self.vault = VaultTable()
         self.key_rows = KeyRows()
-        self.holds = Holds(self.key_rows)
+        self.holds = LegalHolds(self.key_rows)
         self.classes = DataClasses()
-        self.marks: Rows[tuple[str, str], Marks] = Rows()
+        self.marks: Rows[tuple[str, str], WorkflowClassification] = Rows()
         self.audit = AuditChain()
-        self.audit_segments = Segments()
+        self.audit_segments = AuditSegments()
         self.usage = UsageTable()
         self.node_time = NodeTime()
-        self.access = Access()
+        self.access = AccessTables()
         self.budgets = Budgets()
-        self.rights = Rights()
-        self.requests = Requests()
-        self.paused_queues: Rows[str, Paused] = Rows()  # nothing of them is handed out
+        self.rights = RbacTables()
+        self.requests = ChangeRequests()
+        self.paused_queues: Rows[str, PauseInfo] = Rows()  # nothing of them is handed out
         self.limits = Limits()
         self.level: int = 1  # feature level of the cluster (levels.py); never falls
         self._rules = rules_in_force(self.level, self.limits)
@@ -543,10 +549,10 @@ class State:
             self._rules = rules_in_force(self.level, self.limits)
         return self._rules
 
-    def loaded(self) -> None:
+    def rebuild_indexes(self) -> None:
         """The rows of all tables are in, but for those of executions: compute what is kept beside them."""
         for part in (self.membership, self.payloads, self.deadletters, self.keyed, self.vault, self.usage):
-            part.loaded()
+            part.rebuild_indexes()
         for package in self.packages.values():
             self.payloads.load_references(package.payloads)
         for rows in self.more.values():
@@ -556,7 +562,7 @@ class State:
             for version in workflow.versions:
                 self.definitions[version.plan].references += 1
         for key in self.dedupe:
-            if key[0].endswith(SENT):
+            if key[0].endswith(SENDER_KEY_SUFFIX):
                 self.sent.setdefault(key[0], deque()).append(key)
                 continue
             self.dedupe_order.append(key)
@@ -571,12 +577,12 @@ class State:
         self.executions[execution.id] = execution
         self.held += execution.held
         self.count_live(execution.tenant, 1, execution.held)
-        self.add_run(execution)
+        self.add_trigger_run(execution)
         if execution.gate == Gate.BUDGET:
-            self.budgets.hold(line_of(execution), execution.id, execution.number)
+            self.budgets.add_waiting(budget_queue_key(execution), execution.id, execution.number)
         execution.label = intern(execution.label)
         if execution.release:
-            self.add_unjudged(execution)
+            self.add_canary_pending(execution)
         self.payloads.load_references(execution.payloads or ())
         program = definition.program
         index_all_slots(self.slots, execution, program)
@@ -585,7 +591,7 @@ class State:
                 if attempt.stage == Stage.BREAKER and attempt.name is not None:
                     self.breakers.park(attempt.name, (execution.number, segment, scope.path, execution.id))
                 if attempt.stop is not None and attempt.stop.by:
-                    self.breakpoints.hold(
+                    self.breakpoints.add_paused(
                         execution.tenant, attempt.stop.by, execution.id, (segment, scope.path)
                     )
                 if program.writes[segment] and attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
@@ -604,14 +610,14 @@ class State:
         if not usage[0]:
             del self.tenants[tenant]
 
-    def add_run(self, execution: Execution) -> None:
+    def add_trigger_run(self, execution: Execution) -> None:
         """It is live."""
         starter = execution.starter
         if starter is not None:
             row = (starter.table, execution.tenant, starter.name)
             self.runs.setdefault(row, {})[execution.id] = execution
 
-    def drop_run(self, execution: Execution) -> None:
+    def drop_trigger_run(self, execution: Execution) -> None:
         """It is not any more."""
         starter = execution.starter
         if starter is not None:
@@ -620,17 +626,17 @@ class State:
             if not self.runs[row]:
                 del self.runs[row]
 
-    def add_unjudged(self, x: Execution) -> None:
+    def add_canary_pending(self, x: Execution) -> None:
         """Its release waits for what becomes of it."""
-        self.unjudged.setdefault((x.tenant, x.workflow_id, x.release, x.workflow_version), {})[x.id] = x
+        self.canary_pending.setdefault((x.tenant, x.workflow_id, x.release, x.workflow_version), {})[x.id] = x
 
-    def drop_unjudged(self, x: Execution) -> None:
+    def drop_canary_pending(self, x: Execution) -> None:
         """It does not any more."""
         side = x.tenant, x.workflow_id, x.release, x.workflow_version
-        waiting = self.unjudged[side]
+        waiting = self.canary_pending[side]
         del waiting[x.id]
         if not waiting:
-            del self.unjudged[side]
+            del self.canary_pending[side]
 
     def runs_of(self, table: str, tenant: str, name: str) -> Mapping[str, Execution]:
         """Live executions that this row has started, oldest first."""
@@ -640,10 +646,10 @@ class State:
         """Those of them that are there, and that no hold keeps."""
         for name in names:
             row = self.payloads.rows.get(name)
-            if row is not None and not self.holds.keeps_payload(row.tenant, name):
+            if row is not None and not self.holds.may_retain_payload(row.tenant, name):
                 yield name
 
-    def changing(self, execution: Execution) -> None:
+    def before_change(self, execution: Execution) -> None:
         """Call before an execution changes: a flush under way gets it as it was, the next one as it will be."""
         number = execution.number
         if self.frozen and number in self.frozen:
@@ -651,22 +657,22 @@ class State:
         self.changed[number] = execution
 
 
-class _Definitions(Table[Rows[bytes, Definition]]):
+class _DefinitionTable(Table[Rows[bytes, StoredDefinition]]):
     """Their programs are made anew."""
 
-    def pack(self, row: Definition) -> Columns:
+    def pack(self, row: StoredDefinition) -> Columns:
         return row.payload, encode(row.plan)
 
-    def unpack(self, columns: Columns) -> Definition:
+    def unpack(self, columns: Columns) -> StoredDefinition:
         plan = decode_control(columns[1])
-        return Definition(columns[0], plan, Program(plan))
+        return StoredDefinition(columns[0], plan, Program(plan))
 
 
-EXECUTIONS: Final = Stored("executions", "number INTEGER, row BLOB", home="slice")
-DEFINITIONS: Final = _Definitions(
+EXECUTIONS: Final = SqliteTable("executions", "number INTEGER, row BLOB", home="slice")
+DEFINITIONS: Final = _DefinitionTable(
     "definitions",
     "hash BLOB, payload BLOB, control BLOB",
-    Rows[bytes, Definition],
+    Rows[bytes, StoredDefinition],
     home="cluster",
     at="definitions",
     is_big=True,
@@ -674,15 +680,15 @@ DEFINITIONS: Final = _Definitions(
 DEDUPE: Final = Table(
     "dedupe",
     "tenant TEXT, key TEXT, execution_id TEXT, digest BLOB, at REAL, number INTEGER",
-    Rows[tuple[str, str], Dedupe],
+    Rows[tuple[str, str], DedupeRecord],
     home="slice",
     at="dedupe",
     order="number",
 )
 PAUSED_QUEUES: Final = Table(
-    "paused_queues", "name TEXT, row BLOB", Rows[str, Paused], home="cluster", at="paused_queues"
+    "paused_queues", "name TEXT, row BLOB", Rows[str, PauseInfo], home="cluster", at="paused_queues"
 )
-LEVEL: Final = Single("level", "level INTEGER", int, home="cluster", at="level")
+LEVEL: Final = SingleRowTable("level", "level INTEGER", int, home="cluster", at="level")
 
 
 HOLDS_SLOT: Final = frozenset(
@@ -691,20 +697,22 @@ HOLDS_SLOT: Final = frozenset(
 """Stages in which a step is under way: BACKOFF, a dead letter, a breakpoint and a pause give its slot to others."""
 
 
-def index_slots(slots: Slots, execution: Execution, program: Program, spots: Iterable[Spot]) -> set[SlotKey]:
+def index_slots(
+    slots: SlotIndex, execution: Execution, program: Program, locations: Iterable[SlotLocation]
+) -> set[SlotKey]:
     """Bring the index of slots up to these places of an execution. The keys for which something has changed."""
-    return slots.look(execution, program, spots, HOLDS_SLOT, Stage.SLOT)
+    return slots.refresh(execution, program, locations, HOLDS_SLOT, Stage.SLOT)
 
 
-def index_all_slots(slots: Slots, execution: Execution, program: Program) -> None:
+def index_all_slots(slots: SlotIndex, execution: Execution, program: Program) -> None:
     """An execution that the index has not seen."""
     if program.has_slots or execution.starter is not None:
-        index_slots(slots, execution, program, spots_of(execution))
+        index_slots(slots, execution, program, slot_locations(execution))
 
 
-def line_of(execution: Execution) -> Line:
+def budget_queue_key(execution: Execution) -> BudgetQueueKey:
     """In which a budget would hold it."""
-    return Line(execution.tenant, execution.workflow_id, execution.priority)
+    return BudgetQueueKey(execution.tenant, execution.workflow_id, execution.priority)
 
 
 def scopes_of(execution: Execution) -> Iterator[Scope]:
@@ -734,11 +742,11 @@ def parent_scope(execution: Execution, program: Program, scope: Scope) -> Scope 
 
 def is_doomed(execution: Execution, program: Program, scope: Scope) -> bool:
     """Is this scope, or one around it, failed and only waiting for its last reports?"""
-    around: Scope | None = scope
-    while around is not None and around.body:
-        if around.failed is not None:
+    enclosing: Scope | None = scope
+    while enclosing is not None and enclosing.body:
+        if enclosing.failed is not None:
             return True
-        around = parent_scope(execution, program, around)
+        enclosing = parent_scope(execution, program, enclosing)
     return False
 
 
@@ -763,14 +771,14 @@ def steps_left(execution: Execution, program: Program, scope: Scope, segment: in
     return tuple([(step, ids[step]) for step in program.segments[segment].steps if step not in given])
 
 
-def size_of(program: Program, attempt: Attempt) -> Size | None:
+def size_of(program: Program, attempt: Attempt) -> ResourceSize | None:
     """What is reserved for an attempt; None: it takes a slot."""
-    asked = program.resources[attempt.segment]
-    if asked is None:
+    requested = program.resources[attempt.segment]
+    if requested is None:
         return None
-    if attempt.memory <= asked.size.memory:
-        return asked.size
-    return msgspec.structs.replace(asked.size, memory=min(attempt.memory, asked.memory_max))
+    if attempt.memory <= requested.size.memory:
+        return requested.size
+    return msgspec.structs.replace(requested.size, memory=min(attempt.memory, requested.memory_max))
 
 
 def has_next_step(execution: Execution) -> bool:
@@ -791,29 +799,29 @@ def values_of(execution: Execution) -> Iterator[bytes]:
             yield value
     for queue in (execution.signals or {}).values():
         yield from queue
-    for asked in execution.closed or ():
-        yield from asked.values()
-    yield from _values_kept(execution)
+    for approval in execution.closed or ():
+        yield from approval.values()
+    yield from _saved_values(execution)
 
 
-def spawned(kept: Kept) -> tuple[bytes, ...]:
+def spawn_values(progress: SavedLoopProgress) -> tuple[bytes, ...]:
     """The values of its spawn."""
-    return () if kept.spawn is None else (*kept.spawn.items, kept.spawn.carry or b"")
+    return () if progress.spawn is None else (*progress.spawn.items, progress.spawn.carry or b"")
 
 
-def _values_kept(scope: Scope) -> Iterator[bytes]:
-    for brought in scope.brought.values() if scope.brought else ():
-        yield from filter(None, (brought.resume, brought.edited))
-    for kept in (scope.kept or {}).values():
-        yield from filter(None, (*kept.results, *spawned(kept)))
-        if kept.outcome is not None:
-            yield kept.outcome
-        for begun in (kept.begun or {}).values():
+def _saved_values(scope: Scope) -> Iterator[bytes]:
+    for inherited in scope.brought.values() if scope.brought else ():
+        yield from filter(None, (inherited.resume, inherited.edited))
+    for progress in (scope.kept or {}).values():
+        yield from filter(None, (*progress.results, *spawn_values(progress)))
+        if progress.outcome is not None:
+            yield progress.outcome
+        for begun in (progress.begun or {}).values():
             yield from begun.outputs.values()
-            yield from _values_kept(begun)
+            yield from _saved_values(begun)
 
 
-def count_down(counts: dict[str, int], key: str) -> None:
+def decrement_count(counts: dict[str, int], key: str) -> None:
     """One less; those at zero have no entry."""
     left = counts[key] - 1
     if left:
@@ -824,23 +832,23 @@ def count_down(counts: dict[str, int], key: str) -> None:
 
 def held_bytes(execution: Execution) -> int:
     """Bytes of values that an execution holds, counted anew."""
-    held = len(execution.context or b"") + len(execution.shared or b"")
-    held += sum(len(payload) for queue in (execution.signals or {}).values() for payload in queue)
-    held += sum([asked.size for asked in execution.closed or ()])
+    total = len(execution.context or b"") + len(execution.shared or b"")
+    total += sum(len(payload) for queue in (execution.signals or {}).values() for payload in queue)
+    total += sum([approval.size for approval in execution.closed or ()])
     for scope in scopes_of(execution):
-        held += sum(map(len, scope.outputs.values())) + sum(map(len, _values_kept(scope)))
+        total += sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))
         for attempt in scope.attempts.values():
-            held += len(attempt.resume or b"") + len(attempt.edited or b"") + len(attempt.approvers or b"")
-            held += sum([len(each.value) for each in attempt.decided or ()])
-            held += sum(map(len, attempt.stop.values())) if attempt.stop is not None else 0
-            held += attempt.asked.size if attempt.asked is not None else 0
+            total += len(attempt.resume or b"") + len(attempt.edited or b"") + len(attempt.approvers or b"")
+            total += sum([len(each.value) for each in attempt.decided or ()])
+            total += sum(map(len, attempt.stop.values())) if attempt.stop is not None else 0
+            total += attempt.asked.size if attempt.asked is not None else 0
             if attempt.loop is not None:
-                held += sum(map(len, attempt.loop.items)) + sum(map(len, attempt.loop.results))
-                held += len(attempt.loop.carry or b"")
-                held += attempt.loop.begun_bytes
-    return held
+                total += sum(map(len, attempt.loop.items)) + sum(map(len, attempt.loop.results))
+                total += len(attempt.loop.carry or b"")
+                total += attempt.loop.begun_bytes
+    return total
 
 
-def bytes_begun(scope: Body) -> int:
+def partial_body_bytes(scope: LoopBody) -> int:
     """Bytes of values of a body that has nothing open."""
-    return sum(map(len, scope.outputs.values())) + sum(map(len, _values_kept(scope)))
+    return sum(map(len, scope.outputs.values())) + sum(map(len, _saved_values(scope)))

@@ -21,10 +21,10 @@ from msgspec.structs import astuple
 
 if TYPE_CHECKING:
     from node.coordinator.state.effects import TimerSet
-    from node.coordinator.state.packages import Shelf
+    from node.coordinator.state.resources.packages import PackageCatalog
     from node.coordinator.state.state import State
-    from workflow.packages.described import Package
-    from workflow.versions.calls import Call
+    from node.language.packages.descriptions import PackageDescription
+    from node.language.versions.calls import SubWorkflowCall
 
 K = TypeVar("K")
 R = TypeVar("R")
@@ -72,11 +72,13 @@ class Rows(dict[K, R]):
         table changes while they are taken: each part is found within a millisecond, and may be empty."""
         return ()
 
-    def calls(self, tenant: str) -> Iterable[tuple[str, Call]]:
+    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
         """The workflows that rows of this tenant start, each with what people call the row."""
         return ()
 
-    def needing(self, package: Package, others: Shelf) -> Iterable[tuple[str, str, str]]:
+    def dependents_of(
+        self, package: PackageDescription, others: PackageCatalog
+    ) -> Iterable[tuple[str, str, str]]:
         """(tenant, what people call such a row, its name) of those that the other packages would not do for."""
         return ()
 
@@ -84,7 +86,7 @@ class Rows(dict[K, R]):
         """Of each row, those that it refers to, each once (payloads.py)."""
         return ()
 
-    def begin_again(self) -> None:
+    def reset_after_recovery(self) -> None:
         """Part of `apply`: the cluster goes on from a copy, or from one voter's log. What came after that is not known,
         and may have happened."""
 
@@ -136,7 +138,7 @@ class PackedRows(Rows[K, R]):
         super().load((key, cast(R, encode(row))) for key, row in rows)
 
 
-class Stored:
+class SqliteTable:
     """A table as sqlite has it. The first `keys` columns are its key."""
 
     def __init__(
@@ -163,26 +165,26 @@ class Stored:
         self.schema = f"CREATE TABLE IF NOT EXISTS {name} ({primary})" + (
             "" if is_number or is_big else " WITHOUT ROWID"
         )
-        marks = ", ".join("?" * len(named))
+        placeholders = ", ".join("?" * len(named))
         self.select = f"SELECT {', '.join(named)} FROM {name} ORDER BY {order or key}"  # noqa: S608 - our own names, here and below
-        self.put = f"INSERT OR REPLACE INTO {name} VALUES ({marks})"  # noqa: S608
+        self.put = f"INSERT OR REPLACE INTO {name} VALUES ({placeholders})"  # noqa: S608
         self.put_many = f"INSERT OR REPLACE INTO {name} VALUES {{}}"  # noqa: S608
         self.delete = f"DELETE FROM {name} WHERE {' = ? AND '.join(named[:keys])} = ?"  # noqa: S608
         self.has_blob = named[-1] == "row"
 
 
-class Table(Stored, Generic[T]):
+class Table(SqliteTable, Generic[T]):
     """Rows by key. The column `row` has a row as msgpack; without one, the columns behind the key are its fields."""
 
     def __init__(
-        self, name: str, columns: str, rows: type[T], *, home: Home, at: str = "", **more: Any
+        self, name: str, columns: str, rows: type[T], *, home: Home, at: str = "", **options: Any
     ) -> None:
         """`at`: where the state has the rows, if a part of it owns them."""
         key, kind = _types(rows)
-        super().__init__(name, columns, home=home, keys=len(get_args(key)) or 1, **more)
+        super().__init__(name, columns, home=home, keys=len(get_args(key)) or 1, **options)
         self.rows = rows
         self.at = at
-        self._get: Callable[[State], Any] = attrgetter(at) if at else self._more
+        self._get: Callable[[State], Any] = attrgetter(at) if at else self._feature_rows
         self._kind = kind
         self._decode = msgspec.msgpack.Decoder(kind).decode if self.has_blob else None
 
@@ -190,7 +192,7 @@ class Table(Stored, Generic[T]):
         """The rows in a state."""
         return cast(T, self._get(state))
 
-    def _more(self, state: State) -> Any:
+    def _feature_rows(self, state: State) -> Any:
         return state.more[self.name]
 
     def pack(self, row: Any) -> Columns:
@@ -223,24 +225,26 @@ class Table(Stored, Generic[T]):
         if keys == 1:
             self.of(state).load((columns[0], self.unpack(columns[1:])) for columns in found)
         else:
-            self.of(state).load((_shared(columns[:keys]), self.unpack(columns[keys:])) for columns in found)
+            self.of(state).load(
+                (_intern_key(columns[:keys]), self.unpack(columns[keys:])) for columns in found
+            )
 
 
-class Single(Stored):
+class SingleRowTable(SqliteTable):
     """A table of one row, for a part of the state that has no key. There is no row while it is the default."""
 
-    def __init__(self, name: str, columns: str, kind: type, *, home: Home, at: str, **more: Any) -> None:
-        super().__init__(name, f"one INTEGER, {columns}", home=home, **more)
+    def __init__(self, name: str, columns: str, kind: type, *, home: Home, at: str, **options: Any) -> None:
+        super().__init__(name, f"one INTEGER, {columns}", home=home, **options)
         self._owner, _, self._name = at.rpartition(".")
         self._get: Callable[[State], Any] = attrgetter(at)
         self._kind = kind
-        self._none = kind()
+        self._default = kind()
         self._decode: Callable[[bytes], object] = msgspec.msgpack.Decoder(kind).decode
 
     def take(self, state: State) -> tuple[list[Columns], list[Columns]]:
         """(the row, nothing)"""
         value = self._get(state)
-        if value == self._none:
+        if value == self._default:
             return [], []
         if self.has_blob:
             return [(1, encode(value))], []
@@ -253,7 +257,7 @@ class Single(Stored):
             setattr(attrgetter(self._owner)(state) if self._owner else state, self._name, value)
 
 
-def _shared(key: Columns) -> Columns:
+def _intern_key(key: Columns) -> Columns:
     """The same key, of texts that are in memory once: tenants and names are in many keys."""
     return tuple([intern(part) if type(part) is str else part for part in key])
 

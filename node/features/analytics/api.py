@@ -9,23 +9,30 @@ import msgspec
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import ANY, COUNT, TEXT, TEXT_OR_NULL, TIME, TIME_OR_NULL, Json, object_of, ref
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose, withheld_objects
+from node.api.shared.analytics import (
+    ANALYTICS_PROBLEMS,
+    FRESHNESS_PROPERTIES,
+    freshness_object,
+    query_analytics,
+    tenant_scope_of,
+    withheld_objects,
+)
+from node.authorization.permissions import Permission
 from node.errors import ThaiyyalError
-from node.features.analytics import asking, limits
-from node.features.analytics.asking import GAP, tables_of
+from node.features.analytics import api_helpers, limits
+from node.features.analytics.analytics_queries import ListAnalyticsWorkflows, Params, Select
+from node.features.analytics.api_helpers import GAP, tables_of
 from node.features.analytics.exchange import api as exchange
 from node.features.analytics.exchange.api import delete_log, export, get_file, get_files, get_logs, put_log  # noqa: F401
-from node.features.analytics.goals import api as goals
-from node.features.analytics.goals.api import delete_goal, get_goal, list_goals, put_goal  # noqa: F401
-from node.features.analytics.inquiries import ListWorkflows, Params, Select
 from node.features.analytics.insights import api as insights
 from node.features.analytics.insights.api import get_anomalies, get_comparison, get_paths, get_time  # noqa: F401
-from node.features.analytics.saved import api as saved
-from node.features.analytics.saved.api import (  # noqa: F401
+from node.features.analytics.query_router import AnalyticsQueryRouter
+from node.features.analytics.saved_queries import api as saved
+from node.features.analytics.saved_queries.api import (  # noqa: F401
     delete_dashboard,
     delete_saved_query,
     get_dashboard,
@@ -36,10 +43,10 @@ from node.features.analytics.saved.api import (  # noqa: F401
     put_saved_query,
 )
 from node.features.analytics.schema import TABLES
-from node.features.analytics.tables_of_cluster import TablesOfCluster
-from node.rights.permissions import Permission
+from node.features.analytics.slos import api as goals
+from node.features.analytics.slos.api import delete_slo, get_slo, list_slos, put_slo  # noqa: F401
 
-TAG: Final = asking.TAG
+TAG: Final = api_helpers.TAG
 TAG_ABOUT: Final = "Executions that have ended, as tables: SQL, where time goes, paths, goals, export."
 
 
@@ -58,15 +65,15 @@ class SqlBody(Struct, frozen=True, forbid_unknown_fields=True):
     Permission.READ,
     {200: "SqlAnswer"},
     body=SqlBody,
-    problems=(*PROBLEMS, 408, 415, 422),
-    thing="Some",
+    problems=(*ANALYTICS_PROBLEMS, 408, 415, 422),
+    resource="Some",
 )
 async def run_sql(call: Call) -> AnyReply:
     """One SELECT of the tables `executions`, `steps` and `waits`, which have the rows that the caller may read."""
     call.query()
     body = await call.read(SqlBody)
     select = Select(body.sql.removeprefix("\ufeff"), params=body.params)
-    found = await tables_of(call).ask(select, whose(call, all_tenants=body.all_tenants))
+    found = await tables_of(call).run_query(select, tenant_scope_of(call, all_tenants=body.all_tenants))
     columns = [{"name": name, "type": kind} for name, kind in found.value.columns]
     about = {**freshness_object(found.freshness), "withheld": withheld_objects(found.freshness.withheld)}
     return Reply(as_json({"columns": columns, "rows": msgspec.Raw(found.value.rows), **about}))
@@ -94,13 +101,13 @@ async def get_tables(call: Call) -> AnyReply:
     "getAnalyticsWorkflows",
     Permission.READ,
     {200: "AnalyticsWorkflows"},
-    problems=PROBLEMS,
-    thing="Some",
+    problems=ANALYTICS_PROBLEMS,
+    resource="Some",
 )
 async def get_workflows(call: Call) -> AnyReply:
     """The workflows and imported logs that the tables have executions of: the thousand with the most."""
     call.query()
-    found = await asked(call, ListWorkflows())
+    found = await query_analytics(call, ListAnalyticsWorkflows())
     workflows = [
         {
             "workflow": w.workflow,
@@ -128,9 +135,9 @@ async def get_status(call: Call) -> AnyReply:
     return Reply(as_json({"voters": voters}))
 
 
-async def _status_object(tables: TablesOfCluster, voter: str) -> dict[str, Any]:
+async def _status_object(tables: AnalyticsQueryRouter, voter: str) -> dict[str, Any]:
     try:
-        found = await tables.standing_of(voter)
+        found = await tables.fetch_status(voter)
     except ThaiyyalError as error:
         nothing: dict[str, Any] = {"complete_until": None, "gaps": [], "damaged": [], "since": None}
         counts = dict.fromkeys(("executions", "untaken", "bytes", "bytes_max"), 0)
@@ -145,7 +152,7 @@ async def _status_object(tables: TablesOfCluster, voter: str) -> dict[str, Any]:
         "bytes": found.bytes,
         "bytes_max": found.bytes_max,
         "damaged": [
-            {"file": each.file, "at": time_text(each.at), "is_mended": each.is_mended}
+            {"file": each.file, "at": time_text(each.at), "is_mended": each.is_repaired}
             for each in found.damages
         ],
     }
@@ -166,7 +173,7 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "columns": _list_of({"name": TEXT, "type": TEXT}),
             "rows": {"type": "array", "items": {"type": "array", "items": ANY}},
-            **FRESH,
+            **FRESHNESS_PROPERTIES,
             "withheld": {
                 "type": "array",
                 "items": ref("AnalyticsWithheld"),
@@ -189,14 +196,14 @@ SCHEMAS: Final[dict[str, Json]] = {
     "AnalyticsWorkflows": object_of(
         {
             "workflows": _list_of({"workflow": TEXT, "executions": COUNT, "since": TIME, "until": TIME}),
-            **FRESH,
+            **FRESHNESS_PROPERTIES,
         }
     ),
     "AnalyticsStatus": object_of(
         {
             "voters": _list_of(
                 {
-                    **FRESH,
+                    **FRESHNESS_PROPERTIES,
                     "complete_until": TIME_OR_NULL,
                     "is_heard": {"type": "boolean"},
                     "problem": TEXT_OR_NULL,

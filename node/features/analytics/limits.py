@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from node import inquiry
+from node import analytics_query
 
 MIB: Final = 1024 * 1024
-ASK_FOR_LESS: Final = (
+NARROW_QUERY_HINT: Final = (
     "narrow it to a workflow or to fewer days, or use approx_quantile and approx_count_distinct"
 )
 
-query_s_max: Final = inquiry.query_s_max
+query_s_max: Final = analytics_query.query_s_max
 query_memory_bytes_max: Final = 512 * MIB
 """Of its process; sorting and grouping go on on disk above some two thirds of it."""
 query_disk_bytes_max: Final = 2048 * MIB
@@ -29,6 +29,6 @@ queries_waiting_max: Final = 32
 turn_s_max: Final = 10.0
 
 
-def too_much(bytes_max: int, where: str, limit: str) -> str:
+def describe_exceeded_limit(bytes_max: int, where: str, limit: str) -> str:
     """What is said of a query that takes more."""
-    return f"the query takes more than {bytes_max // MIB} MiB {where} (limit: {limit}); {ASK_FOR_LESS}"
+    return f"the query takes more than {bytes_max // MIB} MiB {where} (limit: {limit}); {NARROW_QUERY_HINT}"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.features.analytics.goals.metrics import GOAL_METRICS  # noqa: F401
-from node.telemetry.metrics import Group, Metric
+from node.features.analytics.slos.metrics import SLO_METRICS  # noqa: F401
+from node.telemetry.metrics import Metric, MetricGroup
 
-METRICS: Final = Group(
+METRICS: Final = MetricGroup(
     "Analytics",
     (
         Metric("thaiyyal_analytics_bytes", "gauge", "voter", "Files of the tables.", "analytics.bytes"),

@@ -12,19 +12,19 @@ from msgspec import Struct
 
 Text = Annotated[str, "VARCHAR"]
 TextOrNull = Annotated[str | None, "VARCHAR"]
-Whole = Annotated[int, "BIGINT"]
-WholeOrNull = Annotated[int | None, "BIGINT"]
+BigInt = Annotated[int, "BIGINT"]
+BigIntOrNull = Annotated[int | None, "BIGINT"]
 Time = Annotated[int, "TIMESTAMPTZ"]
 Seconds = Annotated[float, "DOUBLE"]
-Truth = Annotated[bool, "BOOLEAN"]
+Boolean = Annotated[bool, "BOOLEAN"]
 Texts = Annotated[list[str], "VARCHAR[]"]
-Wholes = Annotated[list[int] | tuple[int, ...], "BIGINT[]"]
+BigInts = Annotated[list[int] | tuple[int, ...], "BIGINT[]"]
 NamedTexts = Annotated[dict[str, str], "MAP(VARCHAR, VARCHAR)"]
 NamedNumbers = Annotated[dict[str, float], "MAP(VARCHAR, DOUBLE)"]
 NumbersByName = Annotated[dict[str, dict[str, float]], "MAP(VARCHAR, MAP(VARCHAR, DOUBLE))"]
 
 RUN: Final = "run"
-TRIAL: Final = "trial"
+TEST_RUN: Final = "trial"
 IMPORTED: Final = "imported"
 INPUT_HASH_COLUMN: Final = "steps.input_hash"
 """The entry in `executions.withheld` for the input hashes. A fact's name cannot contain a dot."""
@@ -38,11 +38,11 @@ class ExecutionRow(Struct, gc=False):
 
     id: Annotated[Text, "Its id."]
     number: Annotated[
-        Whole, "Its place in the order of acceptance in the cluster; a retry gives it a new one."
+        BigInt, "Its place in the order of acceptance in the cluster; a retry gives it a new one."
     ]
     tenant: Annotated[Text, "Whose it is."]
     workflow: Annotated[Text, "The workflow's id; empty for one that was sent along without an id."]
-    version: Annotated[WholeOrNull, "Of a registered workflow: the version with which it ended."]
+    version: Annotated[BigIntOrNull, "Of a registered workflow: the version with which it ended."]
     kind: Annotated[Text, "`run`; `trial`, of the editor; or `imported`, a case of a foreign log."]
     status: Annotated[Text, "`completed`, `failed`, `cancelled` or `terminated`."]
     accepted_at: Annotated[Time, "When the cluster accepted it."]
@@ -53,11 +53,11 @@ class ExecutionRow(Struct, gc=False):
     waited_s: Annotated[Seconds, "Waiting for something outside: a timer, a signal, a child, a pause."] = 0.0
     ran_s: Annotated[Seconds, "Running."] = 0.0
     retried_s: Annotated[Seconds, "Trying again: attempts that failed, and the time until the next."] = 0.0
-    attempts: Annotated[Whole, "Its rows in `steps`."] = 0
-    retries: Annotated[Whole, "How often it had failed, and was brought back."] = 0
+    attempts: Annotated[BigInt, "Its rows in `steps`."] = 0
+    retries: Annotated[BigInt, "How often it had failed, and was brought back."] = 0
     path: Annotated[Texts, "Its steps in the order in which they began; those of a loop once."] = []
     path_counts: Annotated[
-        Wholes, "For each of them, how often it began; further attempts do not count."
+        BigInts, "For each of them, how often it began; further attempts do not count."
     ] = ()
     error_code: Annotated[TextOrNull, "Why it did not complete. Messages stay in the history."] = None
     error_step: Annotated[TextOrNull, "The step that is to blame."] = None
@@ -65,17 +65,17 @@ class ExecutionRow(Struct, gc=False):
     origin: Annotated[TextOrNull, "The execution that it was forked from."] = None
     started_by: Annotated[TextOrNull, "The schedule, hook or trigger that started it."] = None
     label: Annotated[TextOrNull, "The label by which it was started."] = None
-    priority: Annotated[Whole, "As it was started."] = 0
+    priority: Annotated[BigInt, "As it was started."] = 0
     tags: Annotated[NamedTexts, "By name: `tags['shop']`."] = {}
     facts: Annotated[NamedTexts, "The workflow's facts, as texts: `facts['country']`."] = {}
     figures: Annotated[NamedNumbers, "Those of them that are numbers: `figures['amount']`."] = {}
-    wall_us: Annotated[Whole, "Used by all its attempts: time in a runner, in microseconds."] = 0
-    cpu_us: Annotated[Whole, "Processor time."] = 0
-    memory_peak_bytes: Annotated[Whole, "The highest; 0 where none was long enough to be measured."] = 0
-    bytes_in: Annotated[Whole, "Of the values that they were given."] = 0
-    bytes_out: Annotated[Whole, "Of their results."] = 0
-    calls: Annotated[Whole, "Requests of `http` steps."] = 0
-    migrated_from: Annotated[WholeOrNull, "The version on which it started, if it was migrated."] = None
+    wall_us: Annotated[BigInt, "Used by all its attempts: time in a runner, in microseconds."] = 0
+    cpu_us: Annotated[BigInt, "Processor time."] = 0
+    memory_peak_bytes: Annotated[BigInt, "The highest; 0 where none was long enough to be measured."] = 0
+    bytes_in: Annotated[BigInt, "Of the values that they were given."] = 0
+    bytes_out: Annotated[BigInt, "Of their results."] = 0
+    calls: Annotated[BigInt, "Requests of `http` steps."] = 0
+    migrated_from: Annotated[BigIntOrNull, "The version on which it started, if it was migrated."] = None
     withheld: Annotated[
         Texts, "The facts, and `steps.input_hash`, that are NULL because of encrypted data."
     ] = []
@@ -88,14 +88,14 @@ class StepRow(Struct, gc=False):
     execution_id: Annotated[Text, "`executions.id`."]
     tenant: Annotated[Text, "As its execution."]
     workflow: Annotated[Text, "As its execution."]
-    version: Annotated[WholeOrNull, "The version on which it ended; a later migration does not change it."]
+    version: Annotated[BigIntOrNull, "The version on which it ended; a later migration does not change it."]
     kind: Annotated[Text, "As its execution."]
     execution_ended_at: Annotated[Time, "`executions.ended_at`."]
-    seq: Annotated[Whole, "Its place in the execution, from 1, in the order in which attempts became ready."]
+    seq: Annotated[BigInt, "Its place in the execution, from 1, in the order in which attempts became ready."]
     step: Annotated[Text, "The step's id."]
     type: Annotated[TextOrNull, "The step's type; NULL where the execution has migrated away from the step."]
-    loop_path: Annotated[Wholes, "Its item in each loop around it, from 0; empty outside of loops."]
-    attempt: Annotated[Whole, "From 1."]
+    loop_path: Annotated[BigInts, "Its item in each loop around it, from 0; empty outside of loops."]
+    attempt: Annotated[BigInt, "From 1."]
     status: Annotated[
         Text, "`completed`; `retried`, it failed and another followed; `failed`; `dead_letter`; `stopped`."
     ]
@@ -108,17 +108,17 @@ class StepRow(Struct, gc=False):
     retried_s: Annotated[
         Seconds, "After it had failed: until the next attempt, or the decision on its dead letter."
     ] = 0.0
-    critical: Annotated[Truth, "It is on the critical path: the execution has waited for it."] = False
+    critical: Annotated[Boolean, "It is on the critical path: the execution has waited for it."] = False
     node: Annotated[TextOrNull, "The node that ran it."] = None
     queue: Annotated[TextOrNull, "Its queue."] = None
-    items: Annotated[WholeOrNull, "Of a loop: how many it had."] = None
+    items: Annotated[BigIntOrNull, "Of a loop: how many it had."] = None
     error_code: Annotated[TextOrNull, "Why it failed."] = None
-    wall_us: Annotated[Whole, "Used: time in a runner, in microseconds."] = 0
-    cpu_us: Annotated[Whole, "Processor time."] = 0
-    memory_peak_bytes: Annotated[Whole, "Of its runner; 0: too short to be measured."] = 0
-    bytes_in: Annotated[Whole, "Of the values that it was given."] = 0
-    bytes_out: Annotated[Whole, "Of its results."] = 0
-    calls: Annotated[Whole, "Requests of `http` steps."] = 0
+    wall_us: Annotated[BigInt, "Used: time in a runner, in microseconds."] = 0
+    cpu_us: Annotated[BigInt, "Processor time."] = 0
+    memory_peak_bytes: Annotated[BigInt, "Of its runner; 0: too short to be measured."] = 0
+    bytes_in: Annotated[BigInt, "Of the values that it was given."] = 0
+    bytes_out: Annotated[BigInt, "Of its results."] = 0
+    calls: Annotated[BigInt, "Requests of `http` steps."] = 0
     node_class: Annotated[TextOrNull, "The label `class` of that node; empty where it has none."] = None
     occupied: Annotated[
         NamedNumbers, "Times seconds: `slots`; with `resources`, `cpu`, `memory` in GiB, and what is counted."
@@ -127,13 +127,13 @@ class StepRow(Struct, gc=False):
         NamedNumbers, "Of a step with `resources`: `cpu`, `memory` in GiB, and what is counted."
     ] = {}
     meters: Annotated[NamedNumbers, "What it told `ctx.meter`."] = {}
-    lost: Annotated[Truth, "It ended without a result, as its runner or its node was lost."] = False
+    lost: Annotated[Boolean, "It ended without a result, as its runner or its node was lost."] = False
     occupied_by_class: Annotated[
         NumbersByName,
         "`occupied` by `class`, where it was on nodes of several, as the items of a loop; else empty.",
     ] = {}
     in_summed_loop: Annotated[
-        Truth, "Of a loop that the history sums up, in which attempts that go well leave no row."
+        Boolean, "Of a loop that the history sums up, in which attempts that go well leave no row."
     ] = False
     input_hash: Annotated[
         TextOrNull, "Of a step that reads: the same where it asked the same. NULL where values are sealed."
@@ -146,10 +146,10 @@ class WaitRow(Struct, gc=False):
     execution_id: Annotated[Text, "`executions.id`."]
     tenant: Annotated[Text, "As its execution."]
     workflow: Annotated[Text, "As its execution."]
-    version: Annotated[WholeOrNull, "The version on which it ended; a later migration does not change it."]
+    version: Annotated[BigIntOrNull, "The version on which it ended; a later migration does not change it."]
     kind: Annotated[Text, "As its execution."]
     execution_ended_at: Annotated[Time, "`executions.ended_at`."]
-    seq: Annotated[WholeOrNull, "`steps.seq` of the attempt; NULL where the whole execution waited."]
+    seq: Annotated[BigIntOrNull, "`steps.seq` of the attempt; NULL where the whole execution waited."]
     step: Annotated[TextOrNull, "That attempt's step."]
     waited_for: Annotated[
         Text,
@@ -160,10 +160,10 @@ class WaitRow(Struct, gc=False):
     began_at: Annotated[Time, "When it began."]
     ended_at: Annotated[Time, "When it was over."]
     duration_s: Annotated[Seconds, "From the one to the other."]
-    critical: Annotated[Truth, "It is on the critical path."]
+    critical: Annotated[Boolean, "It is on the critical path."]
 
 
-class Column(NamedTuple):
+class ColumnSchema(NamedTuple):
     """`type` is that of SQL."""
 
     name: str
@@ -171,20 +171,20 @@ class Column(NamedTuple):
     about: str
 
 
-class Table(NamedTuple):
+class TableSchema(NamedTuple):
     """`execution`: the column with the execution's id; `ended`: that with its end, by which rows are kept by day."""
 
     name: str
     about: str
-    columns: tuple[Column, ...]
+    columns: tuple[ColumnSchema, ...]
     execution: str = "execution_id"
     ended: str = "execution_ended_at"
 
 
-def _table(name: str, row: type[Struct], *keys: str) -> Table:
+def _table(name: str, row: type[Struct], *keys: str) -> TableSchema:
     hints = get_type_hints(row, include_extras=True)
-    columns = tuple(Column(field, *get_args(hints[field])[1:]) for field in row.__struct_fields__)
-    return Table(name, " ".join((row.__doc__ or "").split()), columns, *keys)
+    columns = tuple(ColumnSchema(field, *get_args(hints[field])[1:]) for field in row.__struct_fields__)
+    return TableSchema(name, " ".join((row.__doc__ or "").split()), columns, *keys)
 
 
 EXECUTIONS: Final = _table("executions", ExecutionRow, "id", "ended_at")
@@ -200,7 +200,7 @@ def day_of(time: float) -> int:
     return int(time // DAY_S)
 
 
-class Rows(Struct, gc=False):
+class RowBatch(Struct, gc=False):
     """Of some executions, each of them whole."""
 
     executions: list[ExecutionRow] = []

@@ -1,12 +1,19 @@
 """What is replicated: the folders below have it."""
 
 from node.features.analytics.exchange.state import IMPORTED_LOGS, DeleteImportedLog, PutImportedLog  # noqa: F401
-from node.features.analytics.goals.state import GOALS, DeleteGoal, NoteBurn, NoteQuiet, NoteStart, PutGoal  # noqa: F401
-from node.features.analytics.saved.state import (  # noqa: F401
+from node.features.analytics.saved_queries.state import (  # noqa: F401
     DASHBOARDS,
-    QUERIES,
+    SAVED_QUERIES,
     DeleteDashboard,
-    DeleteQuery,
+    DeleteSavedQuery,
     PutDashboard,
-    PutQuery,
+    PutSavedQuery,
+)
+from node.features.analytics.slos.state import (  # noqa: F401
+    SLOS,
+    DeleteSlo,
+    PutSlo,
+    RecordSloBurn,
+    RecordSloNotification,
+    RecordSloQuiet,
 )

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+from node.analytics_query import AnalyticsTables, WithheldValue
 from node.features.analytics.schema import INPUT_HASH_COLUMN
-from node.inquiry import Tables, Withheld
 
 WITHHELD_MAX: Final = 10
 """The most entries that one response lists. Those that affect the most executions come first."""
@@ -17,8 +17,8 @@ _FACT_COLUMN: Final = re.compile(
 
 
 def withheld_in(
-    tables: Tables, *, facts: Iterable[str] | None, input_hashes: bool, rows: str = "executions"
-) -> tuple[Withheld, ...]:
+    tables: AnalyticsTables, *, facts: Iterable[str] | None, input_hashes: bool, rows: str = "executions"
+) -> tuple[WithheldValue, ...]:
     """Count the executions from which these facts are withheld. If `facts` is None, all facts are counted."""
     names = [*(facts or ()), *([INPUT_HASH_COLUMN] if input_hashes else [])]
     if facts is not None and not names:
@@ -28,10 +28,12 @@ def withheld_in(
         "WHERE list_contains(?::VARCHAR[], name) OR (? AND name <> ?) GROUP BY ALL ORDER BY 3 DESC, 1, 2 LIMIT ?",
         *(names, facts is None, INPUT_HASH_COLUMN, WITHHELD_MAX),
     )
-    return tuple(Withheld(*row) for row in found)
+    return tuple(WithheldValue(*row) for row in found)
 
 
-def withheld_from_query(tables: Tables, sql: str, columns: list[tuple[str, str]]) -> tuple[Withheld, ...]:
+def withheld_from_query(
+    tables: AnalyticsTables, sql: str, columns: list[tuple[str, str]]
+) -> tuple[WithheldValue, ...]:
     """Return the withheld values that a user's query may read, judging by its text and its result columns."""
     text = " ".join(
         [sql, *(kind for _, kind in columns), *(name for name, kind in columns if "MAP(" in kind)]

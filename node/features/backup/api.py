@@ -8,14 +8,14 @@ from io import BytesIO
 from typing import Final
 
 from node.api.openapi.schema import query
-from node.api.replies import AnyReply, Reply, StreamReply
+from node.api.responses.replies import AnyReply, Reply, StreamReply
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.state.levels import LEVEL_0_23
+from node.authorization.permissions import Permission
+from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import Overloaded, ThaiyyalError
-from node.features.backup.format import BACKUP, Decoder
-from node.rights.permissions import Permission
-from thaiyyal.backup_stream import KEYS_HEADER
+from node.features.backup.format import BACKUP_MAGIC, BackupDecoder
+from thaiyyal.api.backup import KEYS_HEADER
 
 TAG: Final = "cluster"
 _SEGMENTS_LEVEL: Final = 9
@@ -23,10 +23,10 @@ _SEGMENTS_LEVEL: Final = 9
 log = logging.getLogger(__name__)
 
 
-class _Backups:
+class _ActiveBackups:
     """Those that are being read from this node."""
 
-    under_way = 0
+    count = 0
 
 
 @Route(
@@ -41,7 +41,7 @@ class _Backups:
     ),
     problems=(400, 409, 429, 503),
     content="application/octet-stream",
-    is_told=True,
+    is_audited=True,
 )
 async def backup(call: Call) -> AnyReply:
     """A consistent copy of everything, while the cluster runs.
@@ -56,41 +56,41 @@ async def backup(call: Call) -> AnyReply:
     with_audit = with_audit and call.node.level() >= _SEGMENTS_LEVEL
     if call.request.method == "HEAD":
         return Reply(b"", content_type="application/octet-stream")
-    backups = call.server.own(_Backups)
-    if backups.under_way >= call.node.settings.backups_max:
+    backups = call.server.singleton(_ActiveBackups)
+    if backups.count >= call.node.settings.backups_max:
         raise Overloaded(
             "a backup is being read from this node; wait for its end (limit: backups_max)",
             limit="backups_max",
             retry_after_s=10.0,
         )
-    backups.under_way += 1
+    backups.count += 1
     parts = call.node.admin.backup(with_keys=with_keys, with_audit=with_audit, with_logs=with_logs)
     try:
         first = await anext(parts, b"")  # what cannot begin is a problem with a status, not a torn stream
     except BaseException:
-        backups.under_way -= 1
+        backups.count -= 1
         raise
     headers = b""
-    if first.startswith(BACKUP) and Decoder(BytesIO(first), "the backup").header.lineage:
+    if first.startswith(BACKUP_MAGIC) and BackupDecoder(BytesIO(first), "the backup").header.lineage:
         headers = f"{KEYS_HEADER}: left-out\r\n".encode()
         log.warning(
             "a backup was asked for without its keys; marked data in it opens only with a later key file",
             extra={"event": "api.backup_without_keys"},
         )
     return StreamReply(
-        _Backup(first, parts, backups), content_type="application/octet-stream", headers=headers
+        _BackupStream(first, parts, backups), content_type="application/octet-stream", headers=headers
     )
 
 
-class _Backup:
+class _BackupStream:
     """The parts of one backup. Gives its place back however it ends, also when it was never read."""
 
-    def __init__(self, first: bytes, rest: AsyncIterator[bytes], backups: _Backups) -> None:
+    def __init__(self, first: bytes, rest: AsyncIterator[bytes], backups: _ActiveBackups) -> None:
         self._first: bytes | None = first
         self._rest = rest
-        self._backups: _Backups | None = backups
+        self._backups: _ActiveBackups | None = backups
 
-    def __aiter__(self) -> _Backup:
+    def __aiter__(self) -> _BackupStream:
         return self
 
     async def __anext__(self) -> bytes:
@@ -112,15 +112,15 @@ class _Backup:
 
     async def aclose(self) -> None:
         """Let go of the source."""
-        self._end()
+        self._release_slot()
         close = getattr(self._rest, "aclose", None)
         if close is not None:
             await close()
 
     def __del__(self) -> None:
-        self._end()  # the client may have left before the answer began
+        self._release_slot()  # the client may have left before the answer began
 
-    def _end(self) -> None:
+    def _release_slot(self) -> None:
         backups, self._backups = self._backups, None
         if backups is not None:
-            backups.under_way -= 1
+            backups.count -= 1

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Self
 
-from node.cluster.background import Around, Part, StepLogArchive
+from node.cluster.background import BackgroundService, NodeContext, StepLogArchive
 from node.errors import NotLeader
-from node.features.backup.writing import write_backup
+from node.features.backup.writer import write_backup
 
 
-class Backups(Part):
+class BackupService(BackgroundService):
     """Of one node; made of what it holds, so only where there is a log."""
 
     @classmethod
-    def of(cls, node: Around) -> Self:
+    def of(cls, node: NodeContext) -> Self:
         """See Part."""
         coordinator = node.coordinator
         if coordinator is not None:
@@ -24,13 +24,13 @@ class Backups(Part):
                     raise NotLeader(
                         f"{node.node_id} does not lead the cluster", leader_id=node.watch.leader_id
                     )
-                asked = payload.split()
+                options = payload.split()
                 async for chunk in write_backup(
                     coordinator,
-                    with_keys=b"keys" in asked,
-                    with_audit=b"audit" in asked,
+                    with_keys=b"keys" in options,
+                    with_audit=b"audit" in options,
                     cluster_id=node.cluster_id,
-                    logs=node.part(StepLogArchive).backup_frames() if b"logs" in asked else None,  # type: ignore[type-abstract]
+                    logs=node.service(StepLogArchive).backup_frames() if b"logs" in options else None,  # type: ignore[type-abstract]
                 ):
                     yield chunk
 

@@ -36,16 +36,16 @@ FRAME_BYTES_MAX: Final = 256 << 20
 """A frame is some hundreds of KiB, or one row; a row is at most an execution with all its values."""
 HEADER_BYTES_MAX: Final = 64 << 10
 
-BACKUP: Final = b"THAIYYAL-BACKUP\n"
-KEYS: Final = b"THAIYYAL-KEYS-1\n"
-_KINDS: Final = {BACKUP: "backup", KEYS: "key file"}
+BACKUP_MAGIC: Final = b"THAIYYAL-BACKUP\n"
+KEY_FILE_MAGIC: Final = b"THAIYYAL-KEYS-1\n"
+_KINDS: Final = {BACKUP_MAGIC: "backup", KEY_FILE_MAGIC: "key file"}
 _HEAD: Final = struct.Struct("<16sHI")
 _BLOCK: Final = struct.Struct("<IIBB")
 _CRC: Final = struct.Struct("<I")
 _FRAME: Final = struct.Struct("<I")
 _PLAIN, _DEFLATED = 0, 1
 _DIGEST_BYTES: Final = 32
-_LEVEL: Final = 1  # of zlib: some 100 MB/s of one core, and a third of the size
+_ZLIB_LEVEL: Final = 1  # of zlib: some 100 MB/s of one core, and a third of the size
 
 
 class BackupInvalid(ThaiyyalError):
@@ -55,7 +55,7 @@ class BackupInvalid(ThaiyyalError):
     definite = True
 
 
-class Section(IntEnum):
+class BackupSection(IntEnum):
     """What blocks hold, in the order of the file. Numbers are on disk: never reused."""
 
     LIVE = 1
@@ -71,7 +71,7 @@ class Section(IntEnum):
     END = 255
 
 
-class Header(msgspec.Struct, frozen=True, kw_only=True):
+class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     """What a backup is of. New fields have defaults; readers ignore what they do not know."""
 
     created_at: float  # wall time, unix seconds
@@ -87,17 +87,17 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     has_step_logs: bool = False
 
 
-class Trailer(msgspec.Struct, frozen=True, kw_only=True):
+class BackupTrailer(msgspec.Struct, frozen=True, kw_only=True):
     """Counted while writing, and compared while reading."""
 
     blocks: int
     rows: dict[str, int]
 
 
-class Summary(msgspec.Struct, frozen=True, kw_only=True):
+class BackupSummary(msgspec.Struct, frozen=True, kw_only=True):
     """A backup that was read to its end and is sound."""
 
-    header: Header
+    header: BackupHeader
     rows: dict[str, int]  # "live.executions" …
     size: int
     digest: str  # SHA-256 of the file without its last 32 bytes, which are this
@@ -121,23 +121,23 @@ def encode_frame(table: str, rows: list[Any]) -> bytes:
     return _FRAME.pack(len(body)) + body
 
 
-class Encoder:
+class BackupEncoder:
     """Makes the bytes of one backup: `head`, then `frame` for every frame, then `end`."""
 
     def __init__(self) -> None:
         self._digest = hashlib.sha256()
-        self._section = Section.LIVE
+        self._section = BackupSection.LIVE
         self._buffer = bytearray()
         self._blocks = 0
         self._rows: dict[str, int] = {}
 
-    def head(self, header: Header, magic: bytes = BACKUP) -> bytes:
+    def head(self, header: BackupHeader, magic: bytes = BACKUP_MAGIC) -> bytes:
         """The file's first bytes."""
         encoded = msgspec.msgpack.encode(header)
         head = _HEAD.pack(magic, FORMAT_VERSION, len(encoded)) + encoded
-        return self._sealed(head + _CRC.pack(zlib.crc32(head)))
+        return self._add_to_digest(head + _CRC.pack(zlib.crc32(head)))
 
-    def frame(self, section: Section, table: str, frame: bytes, row_count: int) -> Iterator[bytes]:
+    def frame(self, section: BackupSection, table: str, frame: bytes, row_count: int) -> Iterator[bytes]:
         """Take in a frame of `encode_frame`; yields the blocks that became full."""
         if section is not self._section:
             assert section > self._section, "sections come in order"
@@ -153,8 +153,8 @@ class Encoder:
     def end(self) -> Iterator[bytes]:
         """The rest, the trailer, the digest."""
         yield from self.flush()
-        self._section = Section.END
-        yield self._block(msgspec.msgpack.encode(Trailer(blocks=self._blocks, rows=self._rows)))
+        self._section = BackupSection.END
+        yield self._block(msgspec.msgpack.encode(BackupTrailer(blocks=self._blocks, rows=self._rows)))
         yield self._digest.digest()
 
     def flush(self) -> Iterator[bytes]:
@@ -164,30 +164,30 @@ class Encoder:
             self._buffer.clear()
 
     def _block(self, data: bytes) -> bytes:
-        packed = zlib.compress(data, _LEVEL)
-        packing = _DEFLATED if len(packed) < len(data) else _PLAIN
-        stored = packed if packing == _DEFLATED else data
-        head = _BLOCK.pack(len(stored), self._blocks, self._section, packing)
+        compressed = zlib.compress(data, _ZLIB_LEVEL)
+        compression = _DEFLATED if len(compressed) < len(data) else _PLAIN
+        stored = compressed if compression == _DEFLATED else data
+        head = _BLOCK.pack(len(stored), self._blocks, self._section, compression)
         self._blocks += 1
-        return self._sealed(head + _CRC.pack(zlib.crc32(stored, zlib.crc32(head))) + stored)
+        return self._add_to_digest(head + _CRC.pack(zlib.crc32(stored, zlib.crc32(head))) + stored)
 
-    def _sealed(self, data: bytes) -> bytes:
+    def _add_to_digest(self, data: bytes) -> bytes:
         self._digest.update(data)
         return data
 
 
-_header_decoder: Final = msgspec.msgpack.Decoder(Header)
-_trailer_decoder: Final = msgspec.msgpack.Decoder(Trailer)
+_header_decoder: Final = msgspec.msgpack.Decoder(BackupHeader)
+_trailer_decoder: Final = msgspec.msgpack.Decoder(BackupTrailer)
 _frame_decoder: Final = msgspec.msgpack.Decoder(tuple[str, list[list[Any]]])
 
 
-class Decoder:
+class BackupDecoder:
     """Reads one backup. `header` is known at once; `summary` after `frames` has been read to its end.
 
     Every error is BackupInvalid, and says where. What came out before an error is not to be trusted as a whole.
     """
 
-    def __init__(self, file: BinaryIO, name: str, magic: bytes = BACKUP) -> None:
+    def __init__(self, file: BinaryIO, name: str, magic: bytes = BACKUP_MAGIC) -> None:
         self._magic = magic
         self._file = file
         self._name = name
@@ -195,18 +195,18 @@ class Decoder:
         self._offset = 0
         self._blocks = 0
         self._rows: dict[str, int] = {}
-        self._summary: Summary | None = None
+        self._summary: BackupSummary | None = None
         self.header = self._head()
 
     @property
-    def summary(self) -> Summary:
+    def summary(self) -> BackupSummary:
         """All of it was sound."""
         assert self._summary is not None, "read it first"
         return self._summary
 
-    def frames(self) -> Iterator[tuple[Section, str, list[list[Any]]]]:
+    def frames(self) -> Iterator[tuple[BackupSection, str, list[list[Any]]]]:
         """(section, table, rows) of every frame; the end comes only after everything was checked."""
-        section, buffer = Section.LIVE, bytearray()
+        section, buffer = BackupSection.LIVE, bytearray()
         while True:
             found, data = self._block()
             if found is not section:
@@ -215,7 +215,7 @@ class Decoder:
                 if found < section:
                     raise self._invalid(f"a block of section {found.name} comes after {section.name}")
                 section = found
-            if section is Section.END:
+            if section is BackupSection.END:
                 self._end(data)
                 return
             buffer += data
@@ -242,7 +242,7 @@ class Decoder:
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise self._invalid(f"a frame cannot be read ({error})") from error
 
-    def _head(self) -> Header:
+    def _head(self) -> BackupHeader:
         fixed = self._file.read(_HEAD.size)
         if len(fixed) < _HEAD.size or not fixed.startswith(self._magic):
             other = next(
@@ -270,9 +270,9 @@ class Decoder:
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise self._invalid(f"its header cannot be read ({error})") from error
 
-    def _block(self) -> tuple[Section, bytes]:
+    def _block(self) -> tuple[BackupSection, bytes]:
         head = self._read(_BLOCK.size + _CRC.size)
-        length, number, section, packing = _BLOCK.unpack_from(head)
+        length, number, section, compression = _BLOCK.unpack_from(head)
         if length > BLOCK_BYTES or number != self._blocks:
             raise self._invalid(f"the head of block {self._blocks} is wrong")
         stored = self._read(length)
@@ -282,21 +282,21 @@ class Decoder:
         self._digest.update(stored)
         self._blocks += 1
         try:
-            return Section(section), self._unpacked(stored, packing)
+            return BackupSection(section), self._decompress(stored, compression)
         except ValueError:
             raise self._invalid(
                 f"block {number} is of a section {section} that this version does not know"
             ) from None
 
-    def _unpacked(self, stored: bytes, packing: int) -> bytes:
-        if packing == _PLAIN:
+    def _decompress(self, stored: bytes, compression: int) -> bytes:
+        if compression == _PLAIN:
             return stored
         inflate = zlib.decompressobj()
         try:
             data = inflate.decompress(stored, BLOCK_BYTES)
         except zlib.error as error:
             raise self._invalid(f"a block cannot be unpacked ({error})") from error
-        if packing != _DEFLATED or not inflate.eof:
+        if compression != _DEFLATED or not inflate.eof:
             raise self._invalid("a block is packed in a way that this version does not know")
         return data
 
@@ -311,7 +311,7 @@ class Decoder:
             raise self._invalid("the SHA-256 of its contents is wrong")
         if self._file.read(1):
             raise self._invalid("it goes on behind its end")
-        self._summary = Summary(
+        self._summary = BackupSummary(
             header=self.header, rows=dict(self._rows), size=self._offset, digest=self._digest.hexdigest()
         )
 
@@ -328,19 +328,19 @@ class Decoder:
         )
 
 
-def verify_backup(file: Path) -> Summary:
+def verify_backup(file: Path) -> BackupSummary:
     """Read all of it and check everything. Blocks: some 100 MB/s. Raises BackupInvalid, OSError."""
-    return _verify(file, BACKUP)
+    return _verify(file, BACKUP_MAGIC)
 
 
-def verify_keys(file: Path) -> Summary:
+def verify_keys(file: Path) -> BackupSummary:
     """The same of a key file."""
-    return _verify(file, KEYS)
+    return _verify(file, KEY_FILE_MAGIC)
 
 
-def _verify(file: Path, magic: bytes) -> Summary:
+def _verify(file: Path, magic: bytes) -> BackupSummary:
     with file.open("rb") as source:
-        decoder = Decoder(source, str(file), magic)
+        decoder = BackupDecoder(source, str(file), magic)
         for _ in decoder.frames():
             pass
         return decoder.summary

@@ -12,12 +12,12 @@ from typing import Final
 
 from node.coordinator.run import commands as c
 from node.coordinator.state.state import Stage, State, scopes_of
-from node.features.backup.state import BeginAgain
+from node.features.backup.state import ResumeAfterRestore
 
 _COMMANDS_PER_BATCH: Final = 1000  # some 200 bytes each: an entry holds them
 
 
-def lost_writes(state: State, reason: str) -> list[c.Command]:
+def lost_write_commands(state: State, reason: str) -> list[c.Command]:
     """A Lost for every write attempt that may have been handed out."""
     found: list[c.Command] = []
     for x in state.executions.values():
@@ -30,12 +30,12 @@ def lost_writes(state: State, reason: str) -> list[c.Command]:
     return found
 
 
-def begun_again(state: State) -> list[c.Command]:
+def restart_commands(state: State) -> list[c.Command]:
     """For the tables of features. None in a state that older releases may still open."""
-    return [BeginAgain()] if state.level >= BeginAgain.feature_level else []
+    return [ResumeAfterRestore()] if state.level >= ResumeAfterRestore.feature_level else []
 
 
-def batches(now: float, commands: Sequence[c.Command]) -> Iterator[bytes]:
+def encode_batches(now: float, commands: Sequence[c.Command]) -> Iterator[bytes]:
     """Raft commands that carry these, of cluster time `now`."""
     for at in range(0, len(commands), _COMMANDS_PER_BATCH):
         yield c.encode(c.Batch(now, 0.5, 0, [*commands[at : at + _COMMANDS_PER_BATCH]]))

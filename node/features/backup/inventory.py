@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from node.features.backup.restore import Checked
+from node.features.backup.restore import CheckedBackup
 
 Status = Literal["restored", "suspended", "review", "not_restored"]
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class InventoryItem:
     """One kind of data. The status `review` marks restored data that may give access that was revoked later."""
 
     name: str
@@ -44,48 +44,60 @@ _TO_REVIEW: Final = (
     ("live.vault", "secrets", "secrets and connection passwords", "set the rotated ones again"),
 )
 _NEVER_RESTORED: Final = (
-    Item("members", "not_restored", "members, node certificates and join tokens", note="join the nodes again"),
-    Item("workload_identity_keys", "not_restored", "signing keys of workload identities", note="new ones are created"),
-    Item("sessions", "not_restored", "console sessions", note="users log in again"),
-    Item("regions", "not_restored", "region drains, the home region and drill reports"),
-    Item("recordings", "not_restored", "recordings", note="`debug` shows only new executions"),
-    Item("analytics", "not_restored", "analytics tables", note="they are rebuilt from the history"),
-    Item("imported_logs", "not_restored", "imported event logs", note="import them again"),
-    Item("node_configuration", "not_restored", "node options, the master key and step modules"),
+    InventoryItem("members", "not_restored", "members, node certificates and join tokens", note="join the nodes again"),
+    InventoryItem("workload_identity_keys", "not_restored", "signing keys of workload identities", note="new ones are created"),
+    InventoryItem("sessions", "not_restored", "console sessions", note="users log in again"),
+    InventoryItem("regions", "not_restored", "region drains, the home region and drill reports"),
+    InventoryItem("recordings", "not_restored", "recordings", note="`debug` shows only new executions"),
+    InventoryItem("analytics", "not_restored", "analytics tables", note="they are rebuilt from the history"),
+    InventoryItem("imported_logs", "not_restored", "imported event logs", note="import them again"),
+    InventoryItem("node_configuration", "not_restored", "node options, the master key and step modules"),
 )  # fmt: skip
 
 
-def inventory(backup: Checked, *, keep_tokens: bool) -> list[Item]:
+def inventory(backup: CheckedBackup, *, keep_tokens: bool) -> list[InventoryItem]:
     """Return each kind of data, with the result of restoring it from this backup."""
     rows, header, credentials = backup.rows, backup.header, backup.credentials
-    items = [Item(name, "restored", label, rows.get(table, 0)) for table, name, label in _COUNTED]
-    items.append(Item("settings", "restored", "quotas, prices, data classes, dashboards and other settings"))
-    items.append(Item("audit_log", "restored", "the audit log"))
+    items = [InventoryItem(name, "restored", label, rows.get(table, 0)) for table, name, label in _COUNTED]
+    items.append(
+        InventoryItem("settings", "restored", "quotas, prices, data classes, dashboards and other settings")
+    )
+    items.append(InventoryItem("audit_log", "restored", "the audit log"))
     if left_out := header.audit_left_out:
-        items.append(Item("audit_segments", "not_restored", "unarchived audit records", left_out))
+        items.append(InventoryItem("audit_segments", "not_restored", "unarchived audit records", left_out))
     if header.has_step_logs:
-        items.append(Item("step_logs", "restored", "step logs"))
+        items.append(InventoryItem("step_logs", "restored", "step logs"))
     else:
         items.append(
-            Item("step_logs", "not_restored", "step logs", note="`backup --with-logs` includes them")
+            InventoryItem("step_logs", "not_restored", "step logs", note="`backup --with-logs` includes them")
         )
     if header.lineage:
         status: Status = "not_restored" if backup.keys is None else "restored"
-        items.append(Item("personal_data_keys", status, "encryption keys of personal data"))
+        items.append(InventoryItem("personal_data_keys", status, "encryption keys of personal data"))
     for name, label, count in (
         ("api_tokens", "API tokens", credentials.tokens),
         ("grants", "temporary grants", credentials.grants),
     ):
         if not count:
-            items.append(Item(name, "restored", label, 0))
+            items.append(InventoryItem(name, "restored", label, 0))
         elif keep_tokens:
-            kept = "; those that were suspended in the backup stay so" if credentials.suspended else ""
+            suspended_note = (
+                "; those that were suspended in the backup stay so" if credentials.suspended else ""
+            )
             items.append(
-                Item(name, "review", label, count, f"repeat later revocations with `access revoke`{kept}")
+                InventoryItem(
+                    name,
+                    "review",
+                    label,
+                    count,
+                    f"repeat later revocations with `access revoke`{suspended_note}",
+                )
             )
         else:
-            items.append(Item(name, "suspended", label, count))
+            items.append(InventoryItem(name, "suspended", label, count))
     items += [
-        Item(name, "review", label, note=note) for table, name, label, note in _TO_REVIEW if rows.get(table)
+        InventoryItem(name, "review", label, note=note)
+        for table, name, label, note in _TO_REVIEW
+        if rows.get(table)
     ]
     return [*items, *_NEVER_RESTORED]

@@ -14,20 +14,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from node.coordinator.state.key_rows import KEY_ROWS, SUBJECTS, KeyRow, decode_row, encode_row
+from node.coordinator.state.privacy.key_rows import KEY_ROWS, SUBJECTS, KeyRow, decode_row, encode_row
 from node.coordinator.state.state import State
 from node.coordinator.state.store.copies import Frame
 from node.coordinator.state.tables import encode
-from node.features.backup.format import KEYS, BackupInvalid, Decoder, Header
-from node.values.class_keys import part_of
-from node.values.marked import ROW_BYTES, classes_text, joined
-from node.values.subjects import DIGEST_BYTES, digests_in
+from node.features.backup.format import KEY_FILE_MAGIC, BackupDecoder, BackupHeader, BackupInvalid
+from node.values.class_keys import derive_key_part
+from node.values.classified_format import ROW_BYTES, encode_classes, merge_classes
+from node.values.data_subjects import DIGEST_BYTES, split_digests
 
 BARE_ROWS: Final = "bare_key_rows"
 """The table's name in FILE: (id, the row without keys and subjects, whether it had any)."""
 
 
-def keys_beside(file: Path) -> Path:
+def key_file_path(file: Path) -> Path:
     """Where the key file of a backup is written."""
     return file.with_name(f"{file.name}.keys")
 
@@ -41,16 +41,16 @@ def lineage_of(state: State) -> str:
 
 def bare_rows(rows: Iterable[tuple[bytes, KeyRow]]) -> list[tuple[bytes, bytes, bool]]:
     """Rows of the table `key_rows`, as FILE has them."""
-    return [(id, encode_row(_bare(row)), _has_secrets(row)) for id, row in rows]
+    return [(id, encode_row(_strip_secrets(row)), _has_secrets(row)) for id, row in rows]
 
 
-def newer_keys(header: Header, directories: Iterable[Path]) -> Path | None:
+def find_newer_key_file(header: BackupHeader, directories: Iterable[Path]) -> Path | None:
     """The newest key file in these that is of the same lineage, and younger than this one."""
     found = []
     for path in {path for directory in directories for path in directory.glob("*.keys") if path.is_file()}:
         try:
             with path.open("rb") as source:
-                other = Decoder(source, str(path), KEYS).header
+                other = BackupDecoder(source, str(path), KEY_FILE_MAGIC).header
         except (OSError, BackupInvalid):
             continue  # somebody else's
         if other.lineage == header.lineage and other.created_at > header.created_at:
@@ -59,7 +59,7 @@ def newer_keys(header: Header, directories: Iterable[Path]) -> Path | None:
 
 
 @dataclass(slots=True)
-class Opened:
+class KeyCoverage:
     """What a key file does for a backup. Counts executions and kept values that had keys when that was made."""
 
     whole: int = 0
@@ -69,11 +69,11 @@ class Opened:
     live_closed: int = 0  # live executions' rows among `erased` and `without_key`
 
 
-class Joining:
+class KeyRowMerger:
     """Puts the rows of a key file into the frames of a backup. Both come in the order of ids."""
 
-    def __init__(self, keys: Decoder | None) -> None:
-        self.opened = Opened()
+    def __init__(self, keys: BackupDecoder | None) -> None:
+        self.coverage = KeyCoverage()
         self._keys = (row for _, _, rows in (keys.frames() if keys is not None else ()) for row in rows)
         self._next = next(self._keys, None)
 
@@ -90,7 +90,7 @@ class Joining:
                 [
                     (each, id)
                     for id, row in whole
-                    for each in (*digests_in(row.subjects), row.follows)
+                    for each in (*split_digests(row.subjects), row.follows)
                     if each
                 ],
             )
@@ -103,31 +103,31 @@ class Joining:
         while self._next is not None and self._next[0] < id:
             self._next = next(self._keys, None)
         key = decode_row(self._next[1]) if self._next is not None and self._next[0] == id else None
-        row = replace(bare, names="") if key is None else _joined(bare, key)
+        row = replace(bare, names="") if key is None else _merge_rows(bare, key)
         if len(id) == ROW_BYTES:
-            opened = self.opened
+            coverage = self.coverage
             is_whole = _has_secrets(row) and row.erased.keys() == bare.erased.keys()
-            opened.whole += is_whole
-            opened.without_key += key is None
-            opened.erased += key is not None and not is_whole
-            opened.barred += row.is_barred and not bare.is_barred
-            opened.live_closed += not is_whole and bare.users > 0 and not bare.kept
+            coverage.whole += is_whole
+            coverage.without_key += key is None
+            coverage.erased += key is not None and not is_whole
+            coverage.barred += row.is_barred and not bare.is_barred
+            coverage.live_closed += not is_whole and bare.users > 0 and not bare.kept
         return row
 
 
-def _joined(bare: KeyRow, key: KeyRow) -> KeyRow:
+def _merge_rows(bare: KeyRow, key: KeyRow) -> KeyRow:
     """Who uses it is as in the backup. What either has as erased is erased."""
     erased = key.erased | bare.erased
     hosts = tuple(dict.fromkeys(bare.hosts + key.hosts))
     if not _has_secrets(key):
         return replace(bare, names="", erased=erased, hosts=hosts, uploads=(), is_barred=False)
-    classes = tuple([name for name in joined(bare.classes, key.classes) if name not in erased])
+    classes = tuple([name for name in merge_classes(bare.classes, key.classes) if name not in erased])
     seed, parts = key.seed, {name: part for name, part in key.parts.items() if name not in erased}
     if seed and erased:
-        seed, parts = b"", {name: part_of(seed, name) for name in classes}
+        seed, parts = b"", {name: derive_key_part(seed, name) for name in classes}
     return replace(
         bare,
-        names=classes_text(classes),
+        names=encode_classes(classes),
         seed=seed,
         parts=parts,
         subjects=key.subjects,
@@ -138,7 +138,7 @@ def _joined(bare: KeyRow, key: KeyRow) -> KeyRow:
     )
 
 
-def _bare(row: KeyRow) -> KeyRow:
+def _strip_secrets(row: KeyRow) -> KeyRow:
     return replace(row, seed=b"", parts={}, subjects=b"", inner=bytes(DIGEST_BYTES) if row.inner else b"")
 
 

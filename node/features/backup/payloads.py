@@ -10,12 +10,12 @@ from typing import Any, Final
 import msgspec
 
 from node.cluster.payloads.store import ObjectStore
-from node.coordinator.state.payloads import PayloadRow
+from node.coordinator.state.resources.payloads import PayloadRow
 from node.coordinator.state.state import decode_execution
 from node.errors import Unavailable
 from node.values.references import object_path, split_hashes
 
-OBJECTS: Final = "objects"
+OBJECTS_TABLE: Final = "objects"
 """The table's name in the backup: rows of one column, the bytes."""
 FOLDER: Final = "payloads"
 """Of the payload store, in a data directory."""
@@ -23,7 +23,7 @@ FOLDER: Final = "payloads"
 _row_decoder: Final = msgspec.msgpack.Decoder(PayloadRow)
 
 
-class CopiedPayloads:
+class BackupPayloads:
     """What a backup has of payloads: their rows, and their chunks. Blocks; one thread."""
 
     def __init__(self, directory: Path) -> None:
@@ -31,26 +31,26 @@ class CopiedPayloads:
         self._objects = directory / FOLDER / "objects"
         self._chunks: dict[bytes, None] = {}
         self._frames: list[list[Any]] = []
-        self._left_out: set[bytes] = set()
+        self._excluded: set[bytes] = set()
 
     def add(self, rows: list[Any]) -> None:
         """A frame of the table `payloads`."""
         self._frames.append(rows)
 
-    def leave_out(self, uploads: Iterable[bytes]) -> None:
+    def exclude(self, uploads: Iterable[bytes]) -> None:
         """Marked values came as these. Their executions have sealed copies; these no erasure could reach."""
-        self._left_out.update(uploads)
+        self._excluded.update(uploads)
 
-    def keep_those_of(self, executions: Iterable[Any]) -> None:
+    def include_used_by(self, executions: Iterable[Any]) -> None:
         """After `leave_out`: rows of live executions, which cannot go on without what they name."""
         for _, encoded in executions:
-            if self._left_out:
-                self._left_out.difference_update(decode_execution(encoded).payloads or ())
+            if self._excluded:
+                self._excluded.difference_update(decode_execution(encoded).payloads or ())
 
     def rows(self) -> Iterator[list[Any]]:
         """After all of that: the frames of the table for the backup."""
         while self._frames:
-            rows = [each for each in self._frames.pop(0) if each[0] not in self._left_out]
+            rows = [each for each in self._frames.pop(0) if each[0] not in self._excluded]
             for _, encoded in rows:
                 row = _row_decoder.decode(encoded)
                 if row.stored:

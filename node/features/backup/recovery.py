@@ -19,22 +19,22 @@ from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
+from node.coordinator.state.cluster.trust import Trust
 from node.coordinator.state.state import State
 from node.coordinator.state.store.stores import Stores
-from node.coordinator.state.trust import Trust
 from node.errors import ThaiyyalError
-from node.features import in_background, schema
-from node.features.backup.in_doubt import batches, begun_again, lost_writes
-from node.features.backup.origin import cluster_left_by, origin
-from node.features.backup.suspension import CredentialCounts, suspending
-from node.site_file import remember_site, remembered_site
-from node.sites import NOWHERE
+from node.features import background_services, schema
+from node.features.backup.audit_origin import origin_audit_command, previous_cluster_id
+from node.features.backup.in_doubt import encode_batches, lost_write_commands, restart_commands
+from node.features.backup.suspension import CredentialCounts, suspension_commands
+from node.site_file import load_site, save_site
+from node.sites import NO_SITE
 from raft.files import DirectoryLock
 from raft.offline import LogStatus, LogUnsuitable, OfflineLog
 
 _REASON: Final = "the cluster was recovered from one voter while the step may have been running"
 _SECURITY: Final = "security"
-_OF_WITNESS: Final = (
+_WITNESS_LINES: Final = (
     "a witness: it will lead and run steps, so start it without --role witness, and with the master key and the",
     "    modules that the others had. It has kept no tables of analytics: they begin anew, with what its history has",
 )
@@ -48,7 +48,7 @@ class RecoverRefused(ThaiyyalError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class RecoveryReport:
     """What one voter knows; `recover_single` returns it as it was before the change."""
 
     node_id: str
@@ -85,7 +85,7 @@ class Report:
                 "afterwards: start it without --join; every other node, workers too, joins it with an empty data",
                 "    directory and a new token;",
                 "    never start the old voters on their old directories: they would go on as the old cluster",
-                *(_OF_WITNESS if self.is_witness else ()),
+                *(_WITNESS_LINES if self.is_witness else ()),
             )
         )
 
@@ -98,12 +98,12 @@ class Report:
         ]
 
 
-def inspect_voter(data_dir: Path, *, keep_tokens: bool = False) -> Report:
+def inspect_voter(data_dir: Path, *, keep_tokens: bool = False) -> RecoveryReport:
     """What `recover_single` would keep; changes nothing that a start would not. Errors as there."""
-    return _open_and(data_dir, change=False, keep_tokens=keep_tokens)
+    return _inspect_or_recover(data_dir, change=False, keep_tokens=keep_tokens)
 
 
-def recover_single(data_dir: Path, *, keep_tokens: bool = False) -> Report:
+def recover_single(data_dir: Path, *, keep_tokens: bool = False) -> RecoveryReport:
     """Make the stopped voter in `data_dir` a cluster of one, in a new term. Blocks; durable when it returns.
 
     Its keys are moved aside (`security.old-1`, …), so its next start founds a new cluster's identity. A kill in the
@@ -111,10 +111,10 @@ def recover_single(data_dir: Path, *, keep_tokens: bool = False) -> Report:
     RecoverRefused for a directory without a log (a worker's), of a learner, or of the only member; DataDirectoryLocked
     while a node runs on it; JournalDamaged, StorageFailed, OSError.
     """
-    return _open_and(data_dir, change=True, keep_tokens=keep_tokens)
+    return _inspect_or_recover(data_dir, change=True, keep_tokens=keep_tokens)
 
 
-def _open_and(data_dir: Path, *, change: bool, keep_tokens: bool) -> Report:
+def _inspect_or_recover(data_dir: Path, *, change: bool, keep_tokens: bool) -> RecoveryReport:
     if not data_dir.is_dir():
         raise RecoverRefused(f"{data_dir} is not a directory")
     if not (data_dir / "raft").is_dir():
@@ -124,24 +124,26 @@ def _open_and(data_dir: Path, *, change: bool, keep_tokens: bool) -> Report:
     lock = DirectoryLock(data_dir)
     try:
         with OfflineLog(data_dir) as log:
-            return asyncio.run(_with_state(data_dir, log, change=change, keep_tokens=keep_tokens))
+            return asyncio.run(_replay_and_recover(data_dir, log, change=change, keep_tokens=keep_tokens))
     except LogUnsuitable as error:
         raise RecoverRefused(str(error)) from error
     finally:
         lock.release()
 
 
-async def _with_state(data_dir: Path, log: OfflineLog, *, change: bool, keep_tokens: bool) -> Report:
+async def _replay_and_recover(
+    data_dir: Path, log: OfflineLog, *, change: bool, keep_tokens: bool
+) -> RecoveryReport:
     """The coordinator's part needs a loop, though nothing here waits for one."""
-    log.check_can_be_single()
+    log.check_can_force_single_member()
     settings = Settings(feature_level=schema().level)
     stores = Stores(data_dir, settings, tables=schema().tables)
     try:
         replica = Replica(stores, ClusterClock(SystemClock()), settings, schema())
         log.replay(replica)
         status, state = log.status(), replica.state
-        lost = lost_writes(state, _REASON)
-        site = remembered_site(data_dir) or NOWHERE
+        lost = lost_write_commands(state, _REASON)
+        site = load_site(data_dir) or NO_SITE
         counts = CredentialCounts() if keep_tokens else CredentialCounts.of(state)
         report = replace(
             _report(status, state, lost),
@@ -151,27 +153,29 @@ async def _with_state(data_dir: Path, log: OfflineLog, *, change: bool, keep_tok
         if not change:
             return report
         # First the keys: between the two steps the node may be nobody's, but never both clusters'.
-        kept_at = _move_identity(data_dir)
+        moved_to = _move_identity(data_dir)
         if site.is_witness:
-            remember_site(data_dir, site._replace(is_witness=False))
-        gone = sorted(
+            save_site(data_dir, site._replace(is_witness=False))
+        removed = sorted(
             {*status.config.voters, *status.config.learners, *state.membership.members} - {status.node_id}
         )
         # It founds an identity anew: what the old cluster trusted is nothing here.
-        anew = c.SetTrust(Trust(state.membership.trust.revision + 1))
-        commands = [*lost, *begun_again(state), anew, *(c.RemoveMember(id) for id in gone)]
-        commands += (each for _, part in in_background() for each in part.recovery_commands(state))
+        reset_trust = c.SetTrust(Trust(state.membership.trust.revision + 1))
+        commands = [*lost, *restart_commands(state), reset_trust, *(c.RemoveMember(id) for id in removed)]
+        commands += (
+            each for _, service in background_services() for each in service.recovery_commands(state)
+        )
         if not keep_tokens:
-            commands += suspending(state, state.membership.members.get(status.node_id))
-        first_record = origin(state, "recoverCluster", cluster_left_by(data_dir))
-        log.become_single([*batches(state.now, commands), first_record])
-        return replace(report, identity_kept_at=kept_at)
+            commands += suspension_commands(state, state.membership.members.get(status.node_id))
+        first_record = origin_audit_command(state, "recoverCluster", previous_cluster_id(data_dir))
+        log.force_single_member([*encode_batches(state.now, commands), first_record])
+        return replace(report, identity_kept_at=moved_to)
     finally:
         await stores.close()
 
 
-def _report(status: LogStatus, state: State, lost: list[c.Command]) -> Report:
-    return Report(
+def _report(status: LogStatus, state: State, lost: list[c.Command]) -> RecoveryReport:
+    return RecoveryReport(
         node_id=status.node_id,
         term=status.term,
         last_index=status.last_index,

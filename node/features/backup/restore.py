@@ -30,16 +30,23 @@ from node.coordinator.state.store.copies import (
 )
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.errors import ThaiyyalError
-from node.features import in_background, schema
-from node.features.backup.format import KEYS, BackupInvalid, Decoder, Section, Summary, verify_backup
-from node.features.backup.in_doubt import batches, begun_again, lost_writes
-from node.features.backup.keys import Joining, Opened
-from node.features.backup.origin import origin
+from node.features import background_services, schema
+from node.features.backup.audit_origin import origin_audit_command
+from node.features.backup.audit_segments import install_segments
+from node.features.backup.format import (
+    KEY_FILE_MAGIC,
+    BackupDecoder,
+    BackupInvalid,
+    BackupSection,
+    BackupSummary,
+    verify_backup,
+)
+from node.features.backup.in_doubt import encode_batches, lost_write_commands, restart_commands
+from node.features.backup.keys import KeyCoverage, KeyRowMerger
 from node.features.backup.payloads import install_objects
-from node.features.backup.segments import install_segments
-from node.features.backup.suspension import CredentialCounts, suspending
+from node.features.backup.suspension import CredentialCounts, suspension_commands
 from raft.files import DirectoryLock
-from raft.offline import begin_from_state, mark_complete, mark_incomplete
+from raft.offline import bootstrap_from_snapshot, mark_complete, mark_incomplete
 
 _IGNORED: Final = frozenset(
     {"lock", "lost+found"}
@@ -54,30 +61,30 @@ class RestoreRefused(ThaiyyalError):
     definite = True
 
 
-class Checked(Summary, frozen=True, kw_only=True):
+class CheckedBackup(BackupSummary, frozen=True, kw_only=True):
     """A sound backup, and what a key file opens of it. `keys` None: there is none, or the backup needs none."""
 
-    keys: Summary | None
-    opened: Opened
+    keys: BackupSummary | None
+    opened: KeyCoverage
     credentials: CredentialCounts
 
 
-def check_backup(file: Path, keys: Path | None = None) -> Checked:
+def check_backup(file: Path, keys: Path | None = None) -> CheckedBackup:
     """Read both files as a restore would, and write nothing. Blocks. Raises BackupInvalid, OSError."""
     with _decoders(file, keys) as (decoder, key_decoder):
-        joining, credentials = Joining(key_decoder), CredentialCounts()
-        frames = joining.frames((table, rows) for _, table, rows in decoder.frames())
+        merger, credentials = KeyRowMerger(key_decoder), CredentialCounts()
+        frames = merger.frames((table, rows) for _, table, rows in decoder.frames())
         try:
             for _ in credentials.count_frames(frames, decoder.header.cluster_time):
                 pass
         except (msgspec.DecodeError, ValueError, TypeError, IndexError) as error:
             raise BackupInvalid(f"the rows of keys or tokens of {file} cannot be read: {error}") from error
-        return _checked(decoder, key_decoder, joining, credentials)
+        return _checked(decoder, key_decoder, merger, credentials)
 
 
 def restore_backup(
     file: Path, data_dir: Path, keys: Path | None = None, *, keep_tokens: bool = False
-) -> Checked:
+) -> CheckedBackup:
     """Make `data_dir`, which must be empty or missing, the data directory of a new cluster of one. Blocks.
 
     inventory.py lists what is restored. Timers continue in the backup's cluster time. API tokens and temporary grants
@@ -97,9 +104,9 @@ def restore_backup(
             data_dir, f"a restore from {file} was not finished; remove the directory and restore again"
         )
         with _decoders(file, keys) as (decoder, key_decoder):
-            joining = Joining(key_decoder)
-            _install(decoder, joining, data_dir, keep_tokens=keep_tokens)
-            if _checked(decoder, key_decoder, joining, summary.credentials) != summary:
+            merger = KeyRowMerger(key_decoder)
+            _install(decoder, merger, data_dir, keep_tokens=keep_tokens)
+            if _checked(decoder, key_decoder, merger, summary.credentials) != summary:
                 raise BackupInvalid(f"{file} has changed while it was read; restore again")
         _sync_all(data_dir)
         mark_complete(data_dir)
@@ -114,14 +121,14 @@ def restore_backup(
 
 
 @contextmanager
-def _decoders(file: Path, keys: Path | None) -> Iterator[tuple[Decoder, Decoder | None]]:
+def _decoders(file: Path, keys: Path | None) -> Iterator[tuple[BackupDecoder, BackupDecoder | None]]:
     with file.open("rb") as source:
-        decoder = Decoder(source, str(file))
+        decoder = BackupDecoder(source, str(file))
         if keys is None or not decoder.header.lineage:
             yield decoder, None
             return
         with keys.open("rb") as key_source:
-            key_decoder = Decoder(key_source, str(keys), KEYS)
+            key_decoder = BackupDecoder(key_source, str(keys), KEY_FILE_MAGIC)
             if key_decoder.header.lineage != decoder.header.lineage:
                 raise BackupInvalid(
                     f"the key file {keys} is of another cluster than {file}, and opens nothing in it; give one of "
@@ -131,27 +138,32 @@ def _decoders(file: Path, keys: Path | None) -> Iterator[tuple[Decoder, Decoder 
 
 
 def _checked(
-    decoder: Decoder, key_decoder: Decoder | None, joining: Joining, credentials: CredentialCounts
-) -> Checked:
+    decoder: BackupDecoder,
+    key_decoder: BackupDecoder | None,
+    merger: KeyRowMerger,
+    credentials: CredentialCounts,
+) -> CheckedBackup:
     keys = key_decoder.summary if key_decoder is not None else None
-    return Checked(**asdict(decoder.summary), keys=keys, opened=joining.opened, credentials=credentials)
+    return CheckedBackup(
+        **asdict(decoder.summary), keys=keys, opened=merger.coverage, credentials=credentials
+    )
 
 
-def _install(decoder: Decoder, joining: Joining, data_dir: Path, *, keep_tokens: bool) -> None:
+def _install(decoder: BackupDecoder, merger: KeyRowMerger, data_dir: Path, *, keep_tokens: bool) -> None:
     state: State | None = None
     index = -1
     has_history = False
-    [step_logs] = [kind for _, kind in in_background() if issubclass(kind, StepLogArchive)]
+    [step_logs] = [kind for _, kind in background_services() if issubclass(kind, StepLogArchive)]
     for section, found in groupby(decoder.frames(), key=lambda frame: frame[0]):
         frames = ((table, rows) for _, table, rows in found)
         try:
-            if section is Section.LIVE:
-                state, index = install_live(data_dir, joining.frames(frames), schema())
-            elif section is Section.PAYLOADS:
+            if section is BackupSection.LIVE:
+                state, index = install_live(data_dir, merger.frames(frames), schema())
+            elif section is BackupSection.PAYLOADS:
                 install_objects(data_dir, frames)
-            elif section is Section.AUDIT:
+            elif section is BackupSection.AUDIT:
                 install_segments(data_dir, frames)
-            elif section is Section.LOGS:
+            elif section is BackupSection.LOGS:
                 step_logs.install_logs(data_dir, frames)
             else:
                 has_history = True
@@ -179,20 +191,20 @@ def _install(decoder: Decoder, joining: Joining, data_dir: Path, *, keep_tokens:
         install_history(data_dir, (), index)
     if not header.has_step_logs:
         step_logs.record_missing_logs(data_dir, max(header.created_at, header.cluster_time))
-    begin_from_state(
+    bootstrap_from_snapshot(
         data_dir,
         index=index,
         term=header.applied_term,
         chunks=live_chunks(data_dir, schema()),
         commands=[
-            *batches(state.now, [*lost_writes(state, _REASON), *begun_again(state)]),
-            *batches(state.now, [] if keep_tokens else suspending(state)),
-            origin(state, "restoreCluster", header.cluster_id),
+            *encode_batches(state.now, [*lost_write_commands(state, _REASON), *restart_commands(state)]),
+            *encode_batches(state.now, [] if keep_tokens else suspension_commands(state)),
+            origin_audit_command(state, "restoreCluster", header.cluster_id),
         ],
     )
 
 
-def _check_formats(summary: Summary, file: Path) -> None:
+def _check_formats(summary: BackupSummary, file: Path) -> None:
     header = summary.header
     if header.live_format in LIVE_FORMATS_READ and header.history_format in HISTORY_FORMATS_READ:
         return
@@ -229,4 +241,4 @@ def _sync(path: Path) -> None:
         os.close(descriptor)
 
 
-__all__ = ["Checked", "RestoreRefused", "check_backup", "restore_backup", "verify_backup"]
+__all__ = ["CheckedBackup", "RestoreRefused", "check_backup", "restore_backup", "verify_backup"]

@@ -5,29 +5,29 @@ from __future__ import annotations
 from typing import ClassVar
 
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Own
-from node.coordinator.state.journal import operation_entry
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.executions.journal import operation_entry
 from node.coordinator.state.state import Execution
-from workflow.messages import StepError
+from node.language.messages import StepError
 
 
-class BeginAgain(Own, frozen=True, tag=132):
+class ResumeAfterRestore(InternalCommand, frozen=True, tag=132):
     """What came after the copy is not known, and may have happened: tables take care of that (Rows.begin_again)."""
 
     feature_level: ClassVar[int] = 4
 
     def apply(self, t: Transition) -> None:
         for rows in t.state.more.values():
-            rows.begin_again()
-        t.state.regions.begin_again(t.now)
-        marked = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
-        for x in sorted(marked, key=lambda x: x.number):
+            rows.reset_after_recovery()
+        t.state.regions.reset_after_recovery(t.now)
+        classified = [x for x in t.state.executions.values() if x.key_rows]  # none below feature level 8
+        for x in sorted(classified, key=lambda x: x.number):
             keys = map(t.state.key_rows.get, x.key_rows or ())
             if not x.status and not all(row is not None and row.seed for row in keys):
-                _end_without_keys(t, x)
+                _terminate_without_keys(t, x)
 
 
-def _end_without_keys(t: Transition, x: Execution) -> None:
+def _terminate_without_keys(t: Transition, x: Execution) -> None:
     """It could take no signal and run no step, and would wait for ever."""
     reason = "the cluster was restored without the keys of its data"
     t.touch(x)

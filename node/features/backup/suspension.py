@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.access import API_TOKENS
-from node.coordinator.state.members import Member
-from node.coordinator.state.rights import GRANTS
+from node.coordinator.state.auth.access import API_TOKENS
+from node.coordinator.state.auth.rbac import GRANTS
+from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.state import State
 from node.coordinator.state.store.copies import Frame
 
@@ -46,7 +46,7 @@ class CredentialCounts:
             yield table, rows
 
 
-def suspending(state: State, survivor: Member | None = None) -> list[c.Command]:
+def suspension_commands(state: State, survivor: ClusterMember | None = None) -> list[c.Command]:
     """Return the commands that suspend all credentials, for a cluster whose only member is `survivor`, if any.
 
     A state from an earlier release first gets the feature level that has suspensions. An earlier release then refuses

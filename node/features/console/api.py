@@ -6,15 +6,15 @@ import asyncio
 from collections.abc import AsyncGenerator
 from typing import Final
 
-from node.api.event_streams import event_stream
-from node.api.negotiating import has_it, wanted
-from node.api.problems import ApiError
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.responses.event_streams import event_stream
+from node.api.responses.negotiation import etag_matches, parse_accept_header
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.engine import Engine, Forwards
+from node.authorization.permissions import Permission
+from node.coordinator.engine import Engine, ForwardingEngine
 from node.features.console.files import StaticFile, read_files
-from node.rights.permissions import Permission
 
 TAG: Final = "node"
 
@@ -29,11 +29,11 @@ _PAGE_HEADERS: Final = (
     "Cross-Origin-Opener-Policy: same-origin\r\nVary: Accept, Accept-Encoding\r\n"
 ).encode()
 _FILE_HEADERS: Final = b"Vary: Accept-Encoding\r\n"
-_FOR_EVER: Final = "public, max-age=31536000, immutable"  # names of assets hold their hash
+_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # names of assets hold their hash
 
-LOOK_S: Final = 0.25  # between two looks at the replica: so late a change is seen at most
-ASK_S: Final = 1.0  # the same on a node without one, which has to ask the node that leads
-SETTLED_S: Final = 1.0  # after a change, once more: what was handed out meanwhile is in no log
+REPLICA_POLL_S: Final = 0.25  # between two looks at the replica: so late a change is seen at most
+LEADER_POLL_S: Final = 1.0  # the same on a node without one, which has to ask the node that leads
+FOLLOW_UP_S: Final = 1.0  # after a change, once more: what was handed out meanwhile is in no log
 QUIET_S: Final = 5.0  # without any change: round-trip times and ages still move
 
 
@@ -41,13 +41,15 @@ QUIET_S: Final = 5.0  # without any change: round-trip times and ages still move
 async def page(call: Call) -> AnyReply:
     """Where things are; for browsers, the web console."""
     files = read_files()
-    is_browser = any(name == "text/html" for name, _ in wanted(call.request.headers.get("Accept", "")))
+    is_browser = any(
+        name == "text/html" for name, _ in parse_accept_header(call.request.headers.get("Accept", ""))
+    )
     if not is_browser or "" not in files:
-        return _places(call)
+        return _service_index(call)
     return _file_reply(call, files[""], _PAGE_HEADERS, cache="no-cache")
 
 
-def _places(call: Call) -> Reply:
+def _service_index(call: Call) -> Reply:
     """Where things are, for someone who opens the address in a browser."""
     document = {
         "service": "thaiyyal-node",
@@ -72,7 +74,7 @@ async def asset(call: Call) -> AnyReply:
             "not_found",
             f"the console has no file {name!r}; load the page again: it may be of another version",
         )
-    return _file_reply(call, found, _FILE_HEADERS, cache=_FOR_EVER)
+    return _file_reply(call, found, _FILE_HEADERS, cache=_CACHE_FOREVER)
 
 
 @Route(
@@ -82,8 +84,8 @@ async def asset(call: Call) -> AnyReply:
     {200: ""},
     problems=(429,),
     content="text/event-stream",
-    thing="Some",
-    is_near=True,
+    resource="Some",
+    is_region_local=True,
 )
 async def changes(call: Call) -> AnyReply:
     """Server-sent events that say when something has changed, and every few seconds without: look again.
@@ -96,15 +98,15 @@ async def changes(call: Call) -> AnyReply:
 
 async def _changes(call: Call) -> AsyncGenerator[bytes, None]:
     loop = asyncio.get_running_loop()
-    seen = await _applied_index(call.node.engine)
-    pause_s, told_at = QUIET_S, loop.time()
+    last_index = await _applied_index(call.node.engine)
+    pause_s, notified_at = QUIET_S, loop.time()
     while not call.server.stopping.is_set():
-        await asyncio.sleep(LOOK_S if call.node.engine.freshness() is not None else ASK_S)
+        await asyncio.sleep(REPLICA_POLL_S if call.node.engine.freshness() is not None else LEADER_POLL_S)
         index = await _applied_index(call.node.engine)
-        if index == seen and loop.time() - told_at < pause_s:
+        if index == last_index and loop.time() - notified_at < pause_s:
             continue
-        pause_s = QUIET_S if index == seen else SETTLED_S
-        seen, told_at = index, loop.time()
+        pause_s = QUIET_S if index == last_index else FOLLOW_UP_S
+        last_index, notified_at = index, loop.time()
         yield b'event: changed\ndata: {"applied_index":%d}\n\n' % index
 
 
@@ -113,19 +115,21 @@ async def _applied_index(engine: Engine) -> int:
     freshness = engine.freshness()
     if freshness is not None:
         return freshness.applied_index
-    if not isinstance(engine, Forwards):
+    if not isinstance(engine, ForwardingEngine):
         return 0
     stats = (await engine.leader_stats()).stats or {}
     return int(stats.get("applied_index", 0))
 
 
 def _file_reply(call: Call, file: StaticFile, headers: bytes, *, cache: str) -> Reply:
-    asked = call.request.headers
+    request_headers = call.request.headers
     content, etag = file.content, file.etag
-    if file.compressed and any(name == "gzip" for name, _ in wanted(asked.get("Accept-Encoding", ""))):
+    if file.compressed and any(
+        name == "gzip" for name, _ in parse_accept_header(request_headers.get("Accept-Encoding", ""))
+    ):
         content, etag = file.compressed, f'{file.etag[:-1]}-gzip"'  # other bytes, so another tag
         headers += b"Content-Encoding: gzip\r\n"
     headers += b"ETag: %b\r\n" % etag.encode()
-    if has_it(asked.get("If-None-Match", ""), etag):
+    if etag_matches(request_headers.get("If-None-Match", ""), etag):
         return Reply(b"", status=304, content_type=file.content_type, headers=headers, cache=cache)
     return Reply(content, content_type=file.content_type, headers=headers, cache=cache)

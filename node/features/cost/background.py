@@ -8,29 +8,29 @@ from contextlib import suppress
 from typing import Any, Final, Self
 
 from node.beat import until_beat
-from node.cluster.background import Around, Part
+from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands import CountNodeTime
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.node_time import COUNT_EVERY_S
+from node.coordinator.state.cost.node_time import COUNT_EVERY_S
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import ThaiyyalError
-from node.features.cost.budgets.watching import Watching
+from node.features.cost.budgets.monitor import BudgetMonitor
 
-LOOK_S: Final = 10.0
+CHECK_EVERY_S: Final = 10.0
 
 
-class Counting(Part):
+class CostService(BackgroundService):
     """Of one node."""
 
-    is_for_leading = True
+    skip_on_witness = True
 
     @classmethod
-    def of(cls, node: Around) -> Self:
+    def of(cls, node: NodeContext) -> Self:
         """See Part."""
         leader = node.coordinator
-        return cls(leader, None if leader is None else Watching(leader, node.start))
+        return cls(leader, None if leader is None else BudgetMonitor(leader, node.start))
 
-    def __init__(self, coordinator: Coordinator | None, budgets: Watching | None = None) -> None:
+    def __init__(self, coordinator: Coordinator | None, budgets: BudgetMonitor | None = None) -> None:
         self._coordinator = coordinator
         self._budgets = budgets
 
@@ -42,15 +42,15 @@ class Counting(Part):
             if self._budgets is not None:
                 group.create_task(self._budgets.run(), name="cost.budgets")
             while True:
-                await until_beat(LOOK_S)
+                await until_beat(CHECK_EVERY_S)
                 with suppress(ThaiyyalError):  # the next look, or the next leader, does it
-                    await self.look()
+                    await self.count_node_time_if_due()
 
     def figures(self) -> Mapping[str, Any]:
         """See Part."""
-        return self._budgets.figures() if self._budgets is not None else {}
+        return self._budgets.metric_values() if self._budgets is not None else {}
 
-    async def look(self) -> None:
+    async def count_node_time_if_due(self) -> None:
         """Raises what a proposal does."""
         leader = self._coordinator
         if leader is None or not leader.is_leading or leader.state.level < COST_LEVEL:

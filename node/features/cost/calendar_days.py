@@ -6,13 +6,13 @@ import re
 from datetime import date
 from typing import Final
 
-_1970: Final = date(1970, 1, 1).toordinal()
+_EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 
 
-def day_in(text: str) -> int:
+def parse_day(text: str) -> int:
     """Of `2026-12-01`. Raises ValueError, whose text goes on from the name of the place."""
     try:
-        day = date.fromisoformat(text).toordinal() - _1970
+        day = date.fromisoformat(text).toordinal() - _EPOCH_ORDINAL
     except ValueError:
         day = -1
     if day < 0:
@@ -20,21 +20,21 @@ def day_in(text: str) -> int:
     return day
 
 
-def month_in(text: str) -> range:
+def parse_month(text: str) -> range:
     """The days of `2026-12`. Raises as `day_in`."""
     found = re.fullmatch(r"(19[7-9][0-9]|[2-8][0-9]{3})-(0?[1-9]|1[0-2])", text)
     if found is None:
         raise ValueError(f"must be a month such as 2026-12, got {text[:50]!r}")
-    return month_around(date(int(found[1]), int(found[2]), 1).toordinal() - _1970)
+    return month_containing(date(int(found[1]), int(found[2]), 1).toordinal() - _EPOCH_ORDINAL)
 
 
-def month_around(day: int) -> range:
+def month_containing(day: int) -> range:
     """All days of its month."""
-    first = date.fromordinal(_1970 + day).replace(day=1)
+    first = date.fromordinal(_EPOCH_ORDINAL + day).replace(day=1)
     following = date(first.year + first.month // 12, first.month % 12 + 1, 1)
-    return range(first.toordinal() - _1970, following.toordinal() - _1970)
+    return range(first.toordinal() - _EPOCH_ORDINAL, following.toordinal() - _EPOCH_ORDINAL)
 
 
 def day_text(day: int) -> str:
     """`2026-12-01`."""
-    return date.fromordinal(_1970 + day).isoformat()
+    return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()

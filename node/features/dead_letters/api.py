@@ -11,11 +11,12 @@ from msgspec import UNSET, Meta, Raw, Struct, UnsetType
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
-from node.api.bodies import AnyValue, encoded_value
-from node.api.marked_bodies import into_execution
-from node.api.openapi.schema import CHANGES_WITH_CONTENT, CURSOR_QUERY, LIMIT_QUERY, query
-from node.api.problems import ApiError, invalid_query
-from node.api.render import (
+from node.api.change_requests.body_classification import execution_field_classifier
+from node.api.openapi.schema import CURSOR_QUERY, LIMIT_QUERY, VALIDATED_UPDATE_PROBLEMS, query
+from node.api.requests.bodies import AnyValue, encode_raw_json
+from node.api.requests.short_ids import resolve_execution_id
+from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.render import (
     error_object,
     execution_reply,
     page_json,
@@ -24,30 +25,29 @@ from node.api.render import (
     value_json,
     write_object,
 )
-from node.api.replies import AnyReply, Reply, StreamReply, as_json
-from node.api.router import FOUND, Route
-from node.api.server import Call, Query
-from node.api.short_ids import whole_id
+from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call, QueryParameters
+from node.authorization.permissions import Permission
 from node.errors import NotFound, Problem
 from node.features.dead_letters.openapi import SCHEMAS as SCHEMAS
-from node.features.dead_letters.questions import (
-    GetLetter,
-    GroupLetters,
-    ListLetters,
+from node.features.dead_letters.queries import (
+    GetDeadLetter,
+    GroupDeadLetters,
+    ListDeadLetters,
     change_all,
     change_one,
     execution_of,
 )
 from node.features.dead_letters.views import (
     BulkAction,
-    LetterChanges,
-    LetterFilter,
-    LetterGroup,
-    LetterKind,
-    LetterPage,
-    LetterView,
+    DeadLetterBulkResult,
+    DeadLetterFilter,
+    DeadLetterGroup,
+    DeadLetterKind,
+    DeadLetterPage,
+    DeadLetterView,
 )
-from node.rights.permissions import Permission
 
 TAG: Final = "dead letters"
 TAG_ABOUT: Final = "Steps that failed for good and wait to be decided about"
@@ -57,7 +57,7 @@ _EXPORT_PAGE: Final = 200
 _TEXT_FILTERS: Final = ("queue", "workflow", "step", "code", "fingerprint", "tenant", "kind", "execution")
 _FILTERS: Final = (*_TEXT_FILTERS, "older_than_s", "newer_than_s", "up_to")
 _TEXT_CHARS_MAX: Final = 500
-_UP_TO: Final = re.compile(r"dl-[0-9]{1,18}", re.ASCII)
+_ID_PATTERN: Final = re.compile(r"dl-[0-9]{1,18}", re.ASCII)
 
 Text = Annotated[str, Meta(max_length=_TEXT_CHARS_MAX)]
 AgeS = Annotated[float, Meta(ge=0, le=age_s_max)]
@@ -84,7 +84,7 @@ class LettersBody(Struct, frozen=True, forbid_unknown_fields=True):
     code: Text | None = None
     fingerprint: Text | None = None
     tenant: Text | None = None
-    kind: LetterKind | None = None
+    kind: DeadLetterKind | None = None
     execution: Text | None = None
     older_than_s: AgeS | None = None
     newer_than_s: AgeS | None = None
@@ -96,7 +96,7 @@ class LettersBody(Struct, frozen=True, forbid_unknown_fields=True):
 # --- reading ---------------------------------------------------------------------------------------------
 
 
-_LETTER_QUERIES: Final = (
+_FILTER_PARAMETERS: Final = (
     *(
         query(name, {"type": "string", "maxLength": 500}, f"Only those of this {name}.")
         for name in ("queue", "workflow", "step", "code", "fingerprint", "tenant", "execution")
@@ -116,19 +116,25 @@ _INPUTS_QUERY: Final = query("inputs", {"enum": ["0", "1"]}, "1 adds what the st
     "listDeadLetters",
     Permission.READ,
     {200: "DeadLetterPage"},
-    parameters=(*_LETTER_QUERIES, LIMIT_QUERY, CURSOR_QUERY),
+    parameters=(*_FILTER_PARAMETERS, LIMIT_QUERY, CURSOR_QUERY),
     problems=(400, 503),
-    thing=FOUND,
-    is_near=True,
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
 )
-async def list_letters(call: Call) -> AnyReply:
+async def list_dead_letters(call: Call) -> AnyReply:
     """Steps that failed for good and wait, newest first."""
     query = call.query()
-    limit = query.whole("limit", 50)
-    page = await call.ask(
-        ListLetters(await _named(call, _filter(query)), limit=limit, cursor=query.get("cursor"))
+    limit = query.integer("limit", 50)
+    page = await call.call_leader(
+        ListDeadLetters(
+            await _expand_execution_id(call, _parse_filter(query)), limit=limit, cursor=query.get("cursor")
+        )
     )
-    return Reply(page_json("dead_letters", [_object(letter) for letter in page.items], page.cursor))
+    return Reply(
+        page_json(
+            "dead_letters", [_dead_letter_object(dead_letter) for dead_letter in page.items], page.cursor
+        )
+    )
 
 
 @Route(
@@ -136,20 +142,22 @@ async def list_letters(call: Call) -> AnyReply:
     "groupDeadLetters",
     Permission.READ,
     {200: "DeadLetterGroups"},
-    parameters=(*_LETTER_QUERIES, LIMIT_QUERY),
+    parameters=(*_FILTER_PARAMETERS, LIMIT_QUERY),
     problems=(400, 503),
-    thing=FOUND,
-    is_near=True,
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
 )
 async def groups(call: Call) -> AnyReply:
     """Dead letters whose failures are alike, by fingerprint, largest group first."""
     query = call.query()
-    limit = query.whole("limit", 100)
-    found = await call.ask(GroupLetters(await _named(call, _filter(query)), limit=limit))
+    limit = query.integer("limit", 100)
+    found = await call.call_leader(
+        GroupDeadLetters(await _expand_execution_id(call, _parse_filter(query)), limit=limit)
+    )
     return Reply(
         as_json(
             {
-                "groups": [_group(group) for group in found.groups],
+                "groups": [_group_object(group) for group in found.groups],
                 "dead_letters": found.letters,
                 "groups_total": found.groups_total,
             }
@@ -164,13 +172,15 @@ async def groups(call: Call) -> AnyReply:
     {200: "DeadLetter"},
     parameters=(_INPUTS_QUERY,),
     problems=(400, 404, 503),
-    thing=FOUND,
-    is_near=True,
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
 )
-async def get_letter(call: Call) -> AnyReply:
+async def get_dead_letter(call: Call) -> AnyReply:
     """One dead letter."""
     inputs = call.query().flag("inputs")
-    return Reply(as_json(_object(await call.ask(GetLetter(_id(call), with_inputs=inputs)))))
+    return Reply(
+        as_json(_dead_letter_object(await call.call_leader(GetDeadLetter(_id(call), with_inputs=inputs))))
+    )
 
 
 @Route(
@@ -178,10 +188,10 @@ async def get_letter(call: Call) -> AnyReply:
     "exportDeadLetters",
     Permission.READ,
     {200: ""},
-    parameters=(*_LETTER_QUERIES, _INPUTS_QUERY),
+    parameters=(*_FILTER_PARAMETERS, _INPUTS_QUERY),
     problems=(400, 503),
     content="application/x-ndjson",
-    thing=FOUND,
+    resource=CHECKED_ON_LOOKUP,
 )
 async def export(call: Call) -> AnyReply:
     """All that match, one JSON object per line, newest first.
@@ -190,33 +200,37 @@ async def export(call: Call) -> AnyReply:
     """
     query = call.query()
     inputs = query.flag("inputs")
-    wanted = await _named(call, _filter(query))
-    first = await call.ask(ListLetters(wanted, limit=_EXPORT_PAGE))
-    return StreamReply(_lines(call, wanted, first, inputs=inputs), content_type="application/x-ndjson")
+    criteria = await _expand_execution_id(call, _parse_filter(query))
+    first = await call.call_leader(ListDeadLetters(criteria, limit=_EXPORT_PAGE))
+    return StreamReply(
+        _export_lines(call, criteria, first, inputs=inputs), content_type="application/x-ndjson"
+    )
 
 
-async def _lines(call: Call, wanted: LetterFilter, page: LetterPage, *, inputs: bool) -> AsyncIterator[bytes]:
+async def _export_lines(
+    call: Call, criteria: DeadLetterFilter, page: DeadLetterPage, *, inputs: bool
+) -> AsyncIterator[bytes]:
     while True:
         lines = []
-        for letter in page.items:
+        for dead_letter in page.items:
             if inputs:
                 try:
-                    letter = await call.ask(GetLetter(letter.id, with_inputs=True))
+                    dead_letter = await call.call_leader(GetDeadLetter(dead_letter.id, with_inputs=True))
                 except NotFound:
                     continue  # decided about meanwhile
-            lines.append(msgspec_json.encode(_object(letter)) + b"\n")
+            lines.append(msgspec_json.encode(_dead_letter_object(dead_letter)) + b"\n")
         if lines:
             yield b"".join(lines)
         if page.cursor is None:
             return
-        page = await call.ask(ListLetters(wanted, limit=_EXPORT_PAGE, cursor=page.cursor))
+        page = await call.call_leader(ListDeadLetters(criteria, limit=_EXPORT_PAGE, cursor=page.cursor))
 
 
 # --- deciding --------------------------------------------------------------------------------------------
 
 
 async def _execution(call: Call) -> str:
-    return await execution_of(call.ask, _id(call))
+    return await execution_of(call.call_leader, _id(call))
 
 
 @Route(
@@ -225,10 +239,10 @@ async def _execution(call: Call) -> str:
     Permission.OPERATE,
     {200: "Execution", 202: "Execution"},
     body=RedriveBody,
-    marked=into_execution("input", _execution),
+    classify_body=execution_field_classifier("input", _execution),
     body_optional=True,
-    problems=CHANGES_WITH_CONTENT,
-    thing=FOUND,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
     row="dead_letters id",
 )
 async def redrive(call: Call) -> AnyReply:
@@ -238,8 +252,8 @@ async def redrive(call: Call) -> AnyReply:
     response is 409 if the input cannot be edited, or if a loop could repeat its writes.
     """
     fields = await call.read(RedriveBody)
-    value = None if fields.input is UNSET else encoded_value(bytes(fields.input), "input")
-    view = await change_one(call.ask, _id(call), "redrive", value)
+    value = None if fields.input is UNSET else encode_raw_json(bytes(fields.input), "input")
+    view = await change_one(call.call_leader, _id(call), "redrive", value)
     return execution_reply(view)
 
 
@@ -249,9 +263,9 @@ async def redrive(call: Call) -> AnyReply:
     Permission.OPERATE,
     {200: "Execution", 202: "Execution"},
     body=ResolveBody,
-    marked=into_execution("value", _execution),
-    problems=CHANGES_WITH_CONTENT,
-    thing=FOUND,
+    classify_body=execution_field_classifier("value", _execution),
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
     row="dead_letters id",
 )
 async def resolve(call: Call) -> AnyReply:
@@ -260,8 +274,8 @@ async def resolve(call: Call) -> AnyReply:
     409 where a value cannot stand in for it.
     """
     fields = await call.read(ResolveBody)
-    value = encoded_value(bytes(fields.value), "value")
-    view = await change_one(call.ask, _id(call), "resolve", value)
+    value = encode_raw_json(bytes(fields.value), "value")
+    view = await change_one(call.call_leader, _id(call), "resolve", value)
     return execution_reply(view)
 
 
@@ -270,15 +284,15 @@ async def resolve(call: Call) -> AnyReply:
     "purgeDeadLetter",
     Permission.OPERATE,
     {200: "Execution", 202: "Execution"},
-    problems=CHANGES_WITH_CONTENT,
-    thing=FOUND,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
     row="dead_letters id",
 )
 async def purge(call: Call) -> AnyReply:
     """Its step fails after all, with the error that it had."""
     if call.request.body_exists:
         await call.body()
-    view = await change_one(call.ask, _id(call), "purge")
+    view = await change_one(call.call_leader, _id(call), "purge")
     return execution_reply(view)
 
 
@@ -289,8 +303,8 @@ async def purge(call: Call) -> AnyReply:
     {200: "DeadLetterChanges"},
     body=LettersBody,
     body_optional=True,
-    problems=CHANGES_WITH_CONTENT,
-    thing=FOUND,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
     row="dead_letters",
 )
 async def redrive_all(call: Call) -> AnyReply:
@@ -308,8 +322,8 @@ async def redrive_all(call: Call) -> AnyReply:
     {200: "DeadLetterChanges"},
     body=LettersBody,
     body_optional=True,
-    problems=CHANGES_WITH_CONTENT,
-    thing=FOUND,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
     row="dead_letters",
 )
 async def purge_all(call: Call) -> AnyReply:
@@ -328,18 +342,18 @@ async def _change_all(call: Call, action: BulkAction) -> AnyReply:
         raise ApiError("missing_field", message, problems=[Problem("all", message)])
     if fields.up_to is not None:
         given["up_to"] = int(fields.up_to[3:])
-    wanted = await _named(call, _with_times(given))
-    changes = await change_all(call.ask, action, wanted, dry_run=fields.dry_run)
-    return Reply(as_json(_changes(changes)))
+    criteria = await _expand_execution_id(call, _build_filter(given))
+    changes = await change_all(call.call_leader, action, criteria, dry_run=fields.dry_run)
+    return Reply(as_json(_bulk_result_object(changes)))
 
 
-async def _named(call: Call, wanted: LetterFilter) -> LetterFilter:
-    if wanted.execution is None:
-        return wanted
-    return replace(wanted, execution=await whole_id(call.ask, wanted.execution))
+async def _expand_execution_id(call: Call, criteria: DeadLetterFilter) -> DeadLetterFilter:
+    if criteria.execution is None:
+        return criteria
+    return replace(criteria, execution=await resolve_execution_id(call.call_leader, criteria.execution))
 
 
-def _filter(query: Query) -> LetterFilter:
+def _parse_filter(query: QueryParameters) -> DeadLetterFilter:
     """The filter of a query. Raises ApiError."""
     given: dict[str, Any] = {}
     for name in _TEXT_FILTERS:
@@ -353,13 +367,13 @@ def _filter(query: Query) -> LetterFilter:
         if name in query:
             given[name] = query.number(name)
     if "up_to" in query:
-        if not _UP_TO.fullmatch(query["up_to"]):
+        if not _ID_PATTERN.fullmatch(query["up_to"]):
             raise invalid_query("up_to", "must be the id of a dead letter")
         given["up_to"] = int(query["up_to"][3:])
-    return _with_times(given)
+    return _build_filter(given)
 
 
-def _with_times(given: dict[str, Any]) -> LetterFilter:
+def _build_filter(given: dict[str, Any]) -> DeadLetterFilter:
     """Ages become times, by the clock of this node."""
     now = time.time()
     older, newer = given.pop("older_than_s", None), given.pop("newer_than_s", None)
@@ -367,58 +381,58 @@ def _with_times(given: dict[str, Any]) -> LetterFilter:
         given["before"] = now - older
     if newer is not None:
         given["since"] = now - newer
-    return LetterFilter(**given)
+    return DeadLetterFilter(**given)
 
 
 def _id(call: Call) -> str:
     id = call.parameters["id"]
-    if not _UP_TO.fullmatch(id):
+    if not _ID_PATTERN.fullmatch(id):
         raise NotFound(f"no dead letter has the id {id[:100]!r}")
     return id
 
 
-def _object(letter: LetterView) -> dict[str, Any]:
+def _dead_letter_object(dead_letter: DeadLetterView) -> dict[str, Any]:
     document: dict[str, Any] = {
-        "id": letter.id,
-        "kind": letter.kind,
-        "queue": letter.queue,
-        "execution_id": letter.execution_id,
-        "workflow_id": letter.workflow_id,
-        "workflow_version": letter.workflow_version,
-        "tenant": letter.tenant,
-        "step": letter.step,
-        "step_type": letter.step_type,
-        "path": list(letter.path),
-        "error": error_object(letter.error),
+        "id": dead_letter.id,
+        "kind": dead_letter.kind,
+        "queue": dead_letter.queue,
+        "execution_id": dead_letter.execution_id,
+        "workflow_id": dead_letter.workflow_id,
+        "workflow_version": dead_letter.workflow_version,
+        "tenant": dead_letter.tenant,
+        "step": dead_letter.step,
+        "step_type": dead_letter.step_type,
+        "path": list(dead_letter.path),
+        "error": error_object(dead_letter.error),
         "errors": [
             {"time": time_text(e.at), "attempt": e.attempt, "code": e.code, "message": e.message}
-            for e in letter.errors
+            for e in dead_letter.errors
         ],
-        "attempts": letter.attempts,
-        "generation": letter.generation,
-        "time": time_text(letter.at),
-        "expires_at": time_or_null(letter.expires),
-        "fingerprint": letter.fingerprint,
+        "attempts": dead_letter.attempts,
+        "generation": dead_letter.generation,
+        "time": time_text(dead_letter.at),
+        "expires_at": time_or_null(dead_letter.expires),
+        "fingerprint": dead_letter.fingerprint,
         "payload": {
-            "steps": letter.payload.steps,
-            "item": letter.payload.has_item,
-            "bytes": letter.payload.bytes,
-            "edited": letter.payload.is_edited,
+            "steps": dead_letter.payload.steps,
+            "item": dead_letter.payload.has_item,
+            "bytes": dead_letter.payload.bytes,
+            "edited": dead_letter.payload.is_edited,
         },
-        "input_fixed_because": letter.no_edit or None,
-        "value_refused_because": letter.no_value or None,
-        "in_doubt": letter.in_doubt,
+        "input_fixed_because": dead_letter.no_edit or None,
+        "value_refused_because": dead_letter.no_value or None,
+        "in_doubt": dead_letter.in_doubt,
     }
-    if letter.writes is not None:
-        document["writes"] = [write_object(write) for write in letter.writes]
-    if letter.inputs is not None:
-        document["inputs"] = {step: Raw(value_json(value)) for step, value in letter.inputs.items()}
-        if letter.item is not None:
-            document["item"] = Raw(value_json(letter.item))
+    if dead_letter.writes is not None:
+        document["writes"] = [write_object(write) for write in dead_letter.writes]
+    if dead_letter.inputs is not None:
+        document["inputs"] = {step: Raw(value_json(value)) for step, value in dead_letter.inputs.items()}
+        if dead_letter.item is not None:
+            document["item"] = Raw(value_json(dead_letter.item))
     return document
 
 
-def _group(group: LetterGroup) -> dict[str, Any]:
+def _group_object(group: DeadLetterGroup) -> dict[str, Any]:
     return {
         "fingerprint": group.fingerprint,
         "count": group.count,
@@ -433,11 +447,11 @@ def _group(group: LetterGroup) -> dict[str, Any]:
     }
 
 
-def _changes(changes: LetterChanges) -> dict[str, Any]:
+def _bulk_result_object(changes: DeadLetterBulkResult) -> dict[str, Any]:
     return {
         "matched": changes.matched,
         "done": changes.done,
         "up_to": f"dl-{changes.up_to}",
         "dry_run": changes.dry_run,
-        "sample": [_object(letter) for letter in changes.sample],
+        "sample": [_dead_letter_object(dead_letter) for dead_letter in changes.sample],
     }

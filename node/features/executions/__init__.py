@@ -1,1 +1,10 @@
-"""Start, read and follow executions."""
+"""The API for executions. Read `lifecycle/` first.
+
+lifecycle/     start, read, list and watch
+control/       cancel, pause, retry, skip, fork and signal, and explain a wait
+blockers/      conditions that reject or delay executions
+step_logs/     the output of steps
+payloads/      upload and download of large values
+statistics/    success rates and resource usage
+original_api/  the routes of the original Thaiyyal server
+"""

@@ -6,15 +6,15 @@ from typing import Final
 
 import msgspec
 
-from node.api.bodies import check_depth
-from node.api.negotiating import wanted
 from node.api.openapi.schema import ANY, TEXT, Json, object_of, query
-from node.api.problems import ApiError, invalid_query
-from node.api.replies import JSON_TYPE, AnyReply, Reply
+from node.api.requests.bodies import check_depth
+from node.api.responses.negotiation import parse_accept_header
+from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.replies import JSON_TYPE, AnyReply, Reply
 from node.api.router import Route
 from node.api.server import Call
-from node.features.graphql.answers import body_of
-from node.features.graphql.asking import GraphqlBody, ask
+from node.authorization.permissions import Permission
+from node.features.graphql.dispatch import GraphqlBody, dispatch_request
 from node.features.graphql.documents import (
     DOCUMENT_SCHEMAS,
     delete_document,
@@ -22,10 +22,10 @@ from node.features.graphql.documents import (
     list_documents,
     put_document,
 )
+from node.features.graphql.resolver.messages import GraphqlResult
+from node.features.graphql.responses import encode_response
 from node.features.graphql.sockets import socket_for
-from node.features.graphql.streams import EVENT_STREAM, stream_of
-from node.graphql.messages import Result
-from node.rights.permissions import Permission
+from node.features.graphql.sse import EVENT_STREAM, stream_of
 
 __all__ = [
     "delete_document",
@@ -58,9 +58,9 @@ async def post(call: Call) -> AnyReply:
         raise ApiError(
             "unsupported_media_type", "the body is not declared as anything; GraphQL takes application/json"
         )
-    asked = await call.read(GraphqlBody)
+    body = await call.read(GraphqlBody)
     call.request.taken = None  # a subscription keeps its request
-    return await _answer(call, asked)
+    return await _respond(call, body)
 
 
 async def _open_socket(call: Call) -> AnyReply:
@@ -88,8 +88,8 @@ async def get(call: Call) -> AnyReply:
     """The same without mutations; or open a websocket with the protocol graphql-transport-ws."""
     given = call.query()
     objects = [await _json_of(call, name, given.get(name) or "null") for name in ("variables", "extensions")]
-    asked = GraphqlBody(given.get("query"), given.get("documentId"), given.get("operationName"), *objects)
-    return await _answer(call, asked)
+    body = GraphqlBody(given.get("query"), given.get("documentId"), given.get("operationName"), *objects)
+    return await _respond(call, body)
 
 
 async def _json_of(call: Call, name: str, text: str) -> msgspec.Raw:
@@ -100,22 +100,26 @@ async def _json_of(call: Call, name: str, text: str) -> msgspec.Raw:
         raise invalid_query(name, f"is not JSON: {error}") from None
 
 
-async def _answer(call: Call, asked: GraphqlBody) -> AnyReply:
+async def _respond(call: Call, body: GraphqlBody) -> AnyReply:
     """Who takes both gets one answer as JSON, and many as a stream."""
     request = call.request
-    known = [name for name, _ in wanted(request.headers.get("Accept", "")) if name in _CONTENT.split(", ")]
+    known = [
+        name
+        for name, _ in parse_accept_header(request.headers.get("Accept", ""))
+        if name in _CONTENT.split(", ")
+    ]
     kind = known[0] if known else JSON_TYPE
     mode = "any" if request.method == "POST" else "read"
-    found = await ask(call, asked, request.headers, mode=mode, can_stream=EVENT_STREAM in known)  # type: ignore[arg-type]
-    if isinstance(found, Result) and found.refusal == "method_not_allowed":
+    found = await dispatch_request(call, body, request.headers, mode=mode, can_stream=EVENT_STREAM in known)  # type: ignore[arg-type]
+    if isinstance(found, GraphqlResult) and found.refusal == "method_not_allowed":
         advice = "Send it by POST."
         raise ApiError(
             "method_not_allowed", "a mutation is not run by GET", headers={"Allow": "POST"}, what_to_do=advice
         )
-    if not isinstance(found, Result) or kind == EVENT_STREAM:
+    if not isinstance(found, GraphqlResult) or kind == EVENT_STREAM:
         return stream_of(call, found)
     status = _STATUSES.get(found.refusal, 400) if found.refusal and kind == GRAPHQL_TYPE else 200
-    return Reply(body_of(found) + b"\n", status=status, content_type=f"{kind}; charset=utf-8")
+    return Reply(encode_response(found) + b"\n", status=status, content_type=f"{kind}; charset=utf-8")
 
 
 SCHEMAS: Final[dict[str, Json]] = {

@@ -15,32 +15,32 @@ from typing import Any, Final, Self
 
 import msgspec
 
-from node.cluster.background import Around, Part
+from node.cluster.background import BackgroundService, NodeContext
 from node.coordinator.coordinator import Coordinator
 from node.errors import Overloaded, Unavailable
-from node.framing import HEAD_BYTES, framed
-from node.graphql import limits
-from node.graphql.messages import (
-    Ask,
-    Describe,
-    Done,
-    Drop,
+from node.features.graphql.resolver import limits
+from node.features.graphql.resolver.messages import (
+    CancelGraphqlJob,
     FromProcess,
-    Job,
-    Ready,
-    Replies,
-    Reply,
-    Subscribed,
+    GraphqlJob,
+    JobDone,
+    LoadOpenApi,
+    OperationBatch,
+    OperationReplies,
+    OperationReply,
+    ResolverReady,
+    SubscriptionSpec,
     ToProcess,
 )
-from node.worker.settings import environment_of_ours
+from node.framing import HEAD_BYTES, encode_frame
+from node.worker.settings import helper_process_environment
 
 log = logging.getLogger(__name__)
 
 jobs_max: Final = 256
 """Requests that are under way; one more is refused. Messages of subscriptions have a bound of their own."""
 jobs_of_caller_max: Final = 64
-SILENT_S_MAX: Final = limits.query_s_max + 5.0
+UNRESPONSIVE_S_MAX: Final = limits.query_s_max + 5.0
 """The process ends a job itself after `query_s_max`; one that does not is stuck, and is killed."""
 START_S_MAX: Final = 60.0
 IDLE_S: Final = 600.0
@@ -50,14 +50,14 @@ _LOST: Final = "the process that answers GraphQL has ended; another one is start
 
 _decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
 
-WayBack = Callable[[Ask], Awaitable[list[Reply]]]
+OperationHandler = Callable[[OperationBatch], Awaitable[list[OperationReply]]]
 
 
-class Resolvers(Part):
+class GraphqlResolverService(BackgroundService):
     """Owner of the process, and of the jobs that it has."""
 
     @classmethod
-    def of(cls, node: Around) -> Self:
+    def of(cls, node: NodeContext) -> Self:
         """Nothing is started yet."""
         return cls(node.cluster_id, node.coordinator)
 
@@ -65,61 +65,65 @@ class Resolvers(Part):
         self.cluster_id = cluster_id
         self.counts: Counter[str] = Counter()
         self._coordinator = coordinator
-        self._link: _Link | None = None
-        self._links: dict[asyncio.Task[None], _Link] = {}
+        self._process: _ResolverProcess | None = None
+        self._processes: dict[asyncio.Task[None], _ResolverProcess] = {}
         self._callers: Counter[str] = Counter()
         self._number = 0
 
     @contextlib.contextmanager
-    def admitted(self, who: str) -> Iterator[None]:
+    def admit(self, caller: str) -> Iterator[None]:
         """For one request. Raises Overloaded."""
         wait = "are under way at this node; ask again in a moment"
-        if self._callers[who] >= jobs_of_caller_max:
+        if self._callers[caller] >= jobs_of_caller_max:
             raise Overloaded(f"{jobs_of_caller_max} queries of yours {wait}", limit="jobs_of_caller_max")
         if self._callers.total() >= jobs_max:
             raise Overloaded(f"{jobs_max} queries {wait}", limit="jobs_max")
-        self._callers[who] += 1
+        self._callers[caller] += 1
         try:
             yield
         finally:
-            self._callers[who] -= 1
-            if not self._callers[who]:
-                del self._callers[who]
+            self._callers[caller] -= 1
+            if not self._callers[caller]:
+                del self._callers[caller]
 
-    async def carry_out(self, job: Job, way_back: WayBack, openapi: Callable[[], bytes]) -> Done | Subscribed:
+    async def run_job(
+        self, job: GraphqlJob, handle_operations: OperationHandler, openapi: Callable[[], bytes]
+    ) -> JobDone | SubscriptionSpec:
         """`openapi` may block. Raises Unavailable when the process is lost, and what `way_back` raises."""
-        link = self._link
-        if link is None or link.has_ended:
+        resolver = self._process
+        if resolver is None or resolver.has_ended:
             self.counts["starts_total"] += 1
-            link = self._link = _Link()
-            task = asyncio.create_task(link.run(openapi), name="graphql.process")
-            self._links[task] = link
-            task.add_done_callback(self._links.pop)
+            resolver = self._process = _ResolverProcess()
+            task = asyncio.create_task(resolver.run(openapi), name="graphql.process")
+            self._processes[task] = resolver
+            task.add_done_callback(self._processes.pop)
         self._number += 1
         self.counts["jobs_total"] += 1
-        ending = await link.converse(msgspec.structs.replace(job, job=self._number), way_back)
-        if isinstance(ending, Done) and ending.fault:
-            about = {"event": "graphql.fault", "request_id": job.request_id, "trace": ending.fault}
+        outcome = await resolver.run_job(msgspec.structs.replace(job, job=self._number), handle_operations)
+        if isinstance(outcome, JobDone) and outcome.fault:
+            about = {"event": "graphql.fault", "request_id": job.request_id, "trace": outcome.fault}
             log.error("a query failed by a fault of ours", extra=about)
-        return ending
+        return outcome
 
     async def run(self) -> None:
         """Ends a process that nobody needs."""
         loop = asyncio.get_running_loop()
         while True:
-            link = self._link
-            left_s = IDLE_S if link is None or link.is_busy else link.used_at + IDLE_S - loop.time()
-            if link is not None and left_s <= 0:
-                self._link = None
-                link.end()
+            resolver = self._process
+            left_s = (
+                IDLE_S if resolver is None or resolver.is_busy else resolver.used_at + IDLE_S - loop.time()
+            )
+            if resolver is not None and left_s <= 0:
+                self._process = None
+                resolver.end()
             else:
                 await asyncio.sleep(left_s)
 
     async def close(self) -> None:
         """Ends it."""
-        for link in self._links.values():
-            link.end()
-        await asyncio.gather(*self._links)
+        for resolver in self._processes.values():
+            resolver.end()
+        await asyncio.gather(*self._processes)
 
     def figures(self) -> dict[str, Any]:
         """For the metrics."""
@@ -130,14 +134,14 @@ class Resolvers(Part):
         return figures
 
 
-class _Link:
+class _ResolverProcess:
     """One process, from its start to its end."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self.used_at = self._loop.time()
         self.has_ended = False
-        self._why = _LOST
+        self._failure_reason = _LOST
         self._is_up = asyncio.Event()  # or has ended
         self._writer: asyncio.StreamWriter | None = None
         self._jobs: dict[int, asyncio.Future[FromProcess | None] | None] = {}
@@ -152,94 +156,96 @@ class _Link:
         if self._writer is not None:
             self._writer.transport.abort()
 
-    async def converse(self, job: Job, way_back: WayBack) -> Done | Subscribed:
+    async def run_job(
+        self, job: GraphqlJob, handle_operations: OperationHandler
+    ) -> JobDone | SubscriptionSpec:
         self._jobs[job.job] = None
         message: FromProcess | None = None
         try:
             await self._is_up.wait()
             message = await self._exchange(job)
-            while isinstance(message, Ask):
-                message = await self._exchange(Replies(job.job, await way_back(message)))
+            while isinstance(message, OperationBatch):
+                message = await self._exchange(OperationReplies(job.job, await handle_operations(message)))
         finally:
             del self._jobs[job.job]
             self.used_at = self._loop.time()
-            if not isinstance(message, Done | Subscribed):
-                self._write(Drop(job.job))
-        assert not isinstance(message, Ready), "it has no number"
+            if not isinstance(message, JobDone | SubscriptionSpec):
+                self._write(CancelGraphqlJob(job.job))
+        assert not isinstance(message, ResolverReady), "it has no number"
         return message
 
-    async def _exchange(self, message: Job | Replies) -> FromProcess:
+    async def _exchange(self, message: GraphqlJob | OperationReplies) -> FromProcess:
         """What is written waits in memory at most as long as its job, of which there are so many."""
         if self._writer is None or self.has_ended or self._writer.is_closing():
-            raise Unavailable(self._why)
-        answer = self._jobs[message.job] = self._loop.create_future()
+            raise Unavailable(self._failure_reason)
+        response = self._jobs[message.job] = self._loop.create_future()
         self._write(message)
-        watch = self._loop.call_later(SILENT_S_MAX, self._writer.transport.abort)
+        watchdog = self._loop.call_later(UNRESPONSIVE_S_MAX, self._writer.transport.abort)
         try:
-            found: FromProcess | None = await answer
+            found: FromProcess | None = await response
         finally:
-            watch.cancel()
+            watchdog.cancel()
         if found is None:
-            raise Unavailable(self._why)
+            raise Unavailable(self._failure_reason)
         return found
 
     def _write(self, message: ToProcess) -> None:
         if self._writer is not None and not self._writer.is_closing():  # uvloop would raise RuntimeError
-            self._writer.write(framed(message))
+            self._writer.write(encode_frame(message))
 
     async def run(self, openapi: Callable[[], bytes]) -> None:
         """Until the process has ended, or is not wanted any more."""
-        ours, theirs = socket.socketpair()
+        node_socket, child_socket = socket.socketpair()
         process = None
         try:
-            with theirs:
+            with child_socket:
                 process = await asyncio.create_subprocess_exec(
-                    *(sys.executable, "-P", "-m", "node.graphql.process"),
-                    *(str(os.getpid()), str(theirs.fileno())),
+                    *(sys.executable, "-P", "-m", "node.features.graphql.resolver.process"),
+                    *(str(os.getpid()), str(child_socket.fileno())),
                     stdin=asyncio.subprocess.DEVNULL,
-                    pass_fds=[theirs.fileno()],
-                    env=environment_of_ours() | {"MALLOC_ARENA_MAX": "1"},  # each would reserve 64 MiB
+                    pass_fds=[child_socket.fileno()],
+                    env=helper_process_environment() | {"MALLOC_ARENA_MAX": "1"},  # each would reserve 64 MiB
                     start_new_session=True,
                 )
-            reader, self._writer = await asyncio.open_unix_connection(sock=ours, limit=1 << 20)
+            reader, self._writer = await asyncio.open_unix_connection(sock=node_socket, limit=1 << 20)
             if self.has_ended:
                 return
             async with asyncio.timeout(START_S_MAX):
-                self._write(Describe(await asyncio.to_thread(openapi)))
-                await _message(reader)
+                self._write(LoadOpenApi(await asyncio.to_thread(openapi)))
+                await _read_message(reader)
             self._is_up.set()
             while True:
-                self._take(await _message(reader))
+                self._deliver(await _read_message(reader))
         except (OSError, EOFError, msgspec.MsgspecError) as error:
             if not self.has_ended:
                 about = {"event": "graphql.process_lost", "error": type(error).__name__}
                 log.warning("the process that answers GraphQL has ended", extra=about)
             if not self.has_ended and not self._is_up.is_set():
-                self._why = "the process that answers GraphQL does not start; see the node's log"
+                self._failure_reason = "the process that answers GraphQL does not start; see the node's log"
                 await asyncio.sleep(_PAUSE_S)
         finally:
-            self._close(ours)
+            self._close(node_socket)
             if process is not None:
                 with contextlib.suppress(ProcessLookupError):
                     process.kill()
                 await process.wait()
 
-    def _take(self, message: FromProcess) -> None:
-        answer = None if isinstance(message, Ready) else self._jobs.get(message.job)
-        if answer is not None and not answer.done():
-            answer.set_result(message)
+    def _deliver(self, message: FromProcess) -> None:
+        response = None if isinstance(message, ResolverReady) else self._jobs.get(message.job)
+        if response is not None and not response.done():
+            response.set_result(message)
 
-    def _close(self, ours: socket.socket) -> None:
+    def _close(self, node_socket: socket.socket) -> None:
         self.end()
         if self._writer is None:
-            ours.close()
+            node_socket.close()
         self._is_up.set()
-        for answer in self._jobs.values():
-            if answer is not None and not answer.done():
-                answer.set_result(None)
+        for response in self._jobs.values():
+            if response is not None and not response.done():
+                response.set_result(None)
 
 
-async def _message(reader: asyncio.StreamReader) -> FromProcess:
+async def _read_message(reader: asyncio.StreamReader) -> FromProcess:
     """Raises EOFError, also for one that is too long."""
     size = int.from_bytes(await reader.readexactly(HEAD_BYTES), "big")
     if size > _MESSAGE_BYTES_MAX:

@@ -20,27 +20,27 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from node.api.server import ApiServer, Call
+from node.authorization.permissions import Permission, permits
 from node.caller import acting_as
-from node.cluster.payloads.masking import on_record
-from node.coordinator.leader.sight import who_is
+from node.cluster.payloads.masking import recorded_reads
+from node.coordinator.leader.security.authorization_context import caller_cache_key
 from node.errors import Forbidden, ThaiyyalError, Unavailable
-from node.features.graphql.answers import Message, body_of
-from node.features.graphql.background import Resolvers
+from node.features.graphql.api_bridge import GraphqlApiBridge, get_changes_cursor
+from node.features.graphql.background import GraphqlResolverService
+from node.features.graphql.batch_size import AdaptiveBatchSize
+from node.features.graphql.change_tracker import NOTHING_RUNS, POLL_INTERVAL_S, ChangeTracker, RunningSet
 from node.features.graphql.cursors import cursor_of
-from node.features.graphql.portion import Portion
-from node.features.graphql.questions import (
+from node.features.graphql.queries import (
+    DEAD_LETTERS,
     EXECUTIONS,
-    LETTERS,
     WORKFLOWS,
-    Changed,
+    ChangedIds,
     ListChanges,
-    LookAround,
-    Running,
+    PollChanges,
+    RunningFingerprint,
 )
-from node.features.graphql.watch import LOOK_S, NOTHING_RUNS, RunningSet, Watch
-from node.features.graphql.way_back import WayBack, where_changes_are
-from node.graphql.messages import Done, Job, News, Subscribed
-from node.rights.permissions import Permission, permits
+from node.features.graphql.resolver.messages import ChangeBatch, GraphqlJob, JobDone, SubscriptionSpec
+from node.features.graphql.responses import SubscriptionMessage, encode_response
 
 log = logging.getLogger(__name__)
 
@@ -48,29 +48,31 @@ rounds_max: Final = 16
 """Messages that are made at once at a node; others wait."""
 TICK_S: Final = 1.0
 """So often a subscription without a message gives None: its transport looks after the login then."""
-KEEP_UP_BEATS: Final = 10
+CURSOR_REFRESH_BEATS: Final = 10
 """A cursor that has moved is told after so long, also without news: an old one may be out of reach when it is
 needed."""
 TRIES_MAX: Final = 4
 """For one message, a second further apart each time."""
-UNHEARD_S_MAX: Final = 5.0
+LEADER_UNREACHABLE_S_MAX: Final = 5.0
 """Without the leader; then subscribers are sent away, to a node that may have one."""
-_TOO_MUCH: Final = frozenset({413, 504})  # with less in it a message may be whole
-_PASSING: Final = frozenset({429, 500, 503, 507})
-_PERSONAL: Final = frozenset({401, 403})  # these errors name the caller, and are in the audit log for them
+_OVERSIZE_STATUSES: Final = frozenset({413, 504})  # with less in it a message may be whole
+_TRANSIENT_STATUSES: Final = frozenset({429, 500, 503, 507})
+_CALLER_SPECIFIC_STATUSES: Final = frozenset(
+    {401, 403}
+)  # these errors name the caller, and are in the audit log for them
 _KINDS: Final = {
     "executions": EXECUTIONS,
-    "deadLetters": LETTERS,
-    "deadLettersGone": LETTERS,
+    "deadLetters": DEAD_LETTERS,
+    "deadLettersGone": DEAD_LETTERS,
     "workflows": WORKFLOWS,
     "workflowsGone": WORKFLOWS,
 }
-_LOOKED_AT: Final = frozenset({"queues", "members"})
+_POLLED_FIELDS: Final = frozenset({"queues", "members"})
 _GROUPS_SLICE: Final = 100  # looked at in one turn of the loop
 _MEMBERS_SLICE: Final = 4  # woken in one turn: each writes to its socket, and their ways overlap
 
 
-class _Place(NamedTuple):
+class _Position(NamedTuple):
     """All that the next message of a member depends on. `entry` None: its cursor is none of this log. `running` None:
     what runs at its first round is no news. `beat`: of the last look at what the log does not have; -1: it has had no
     message yet."""
@@ -84,25 +86,25 @@ class _Place(NamedTuple):
 @dataclass(slots=True, eq=False)
 class _Member:
     call: Call
-    job: Job
-    place: _Place
-    waits: asyncio.Future[Message | ThaiyyalError] | None = None
-    told: tuple[int | None, int] = (None, 0)
+    job: GraphqlJob
+    position: _Position
+    waiter: asyncio.Future[SubscriptionMessage | ThaiyyalError] | None = None
+    last_sent: tuple[int | None, int] = (None, 0)
     """Index and beat of its last message."""
     failures: int = 0
-    portion: Portion = field(default_factory=Portion)
+    batch_size: AdaptiveBatchSize = field(default_factory=AdaptiveBatchSize)
     not_before: int = 0  # beat
 
-    def give(self, found: Message | ThaiyyalError) -> None:
-        if self.waits is not None:
-            self.waits.set_result(found)
-            self.waits = None
+    def deliver(self, found: SubscriptionMessage | ThaiyyalError) -> None:
+        if self.waiter is not None:
+            self.waiter.set_result(found)
+            self.waiter = None
 
 
 @dataclass(slots=True, eq=False)
 class _Group:
     tenant: str
-    subscribed: Subscribed
+    subscribed: SubscriptionSpec
     members: dict[_Member, None] = field(default_factory=dict)
     has_round: bool = False
     kinds: tuple[str, ...] = field(init=False)
@@ -114,254 +116,279 @@ class _Group:
 
 
 @dataclass(slots=True)
-class _Due:
+class _PendingMessage:
     """One message that may have to be sent, and where its members stand afterwards if it has everything."""
 
     members: list[_Member]
-    before: _Place
-    after: _Place
-    asks_log: bool
-    moved: list[Running]
-    looks: list[str]
-    is_owed: bool  # also without news
+    before: _Position
+    after: _Position
+    reads_log: bool
+    moved: list[RunningFingerprint]
+    polled_fields: list[str]
+    must_send: bool  # also without news
 
 
-class Subscribers:
+class ChangeSubscriptions:
     """Owner of the groups of one server."""
 
     def __init__(self) -> None:
         self._groups: dict[tuple[str, bytes], _Group] = {}
-        self._watch: Watch | None = None
+        self._tracker: ChangeTracker | None = None
         self._rounds = asyncio.Semaphore(rounds_max)
 
     async def follow(
-        self, call: Call, job: Job, subscribed: Subscribed, index: int | None, *, is_resumed: bool
-    ) -> AsyncGenerator[Message | None, None]:
+        self,
+        call: Call,
+        job: GraphqlJob,
+        subscribed: SubscriptionSpec,
+        index: int | None,
+        *,
+        is_resumed: bool,
+    ) -> AsyncGenerator[SubscriptionMessage | None, None]:
         """Messages behind this entry, for ever. `is_resumed`: the subscriber has a picture already, of which nobody
         knows what ran in it. Raises ThaiyyalError where they are to go on elsewhere, or later."""
         key = call.caller.tenant, subscribed.key
         group = self._groups.get(key) or self._groups.setdefault(key, _Group(key[0], subscribed))
-        member = _Member(call, job, _Place(index, NOTHING_RUNS if is_resumed else None))
+        member = _Member(call, job, _Position(index, NOTHING_RUNS if is_resumed else None))
         group.members[member] = None
-        if self._watch is None:
-            self._watch = Watch()
-            call.server.run(self._run(call.server, self._watch), name="graphql.changes")
+        if self._tracker is None:
+            self._tracker = ChangeTracker()
+            call.server.run(self._run(call.server, self._tracker), name="graphql.changes")
         loop = asyncio.get_running_loop()
         try:
             while True:
-                waits = member.waits = loop.create_future()
-                while not (await asyncio.wait([waits], timeout=TICK_S))[0]:
+                waiter = member.waiter = loop.create_future()
+                while not (await asyncio.wait([waiter], timeout=TICK_S))[0]:
                     yield None
-                if isinstance(found := waits.result(), ThaiyyalError):
+                if isinstance(found := waiter.result(), ThaiyyalError):
                     raise found
                 yield found
         finally:
-            member.waits = None
+            member.waiter = None
             del group.members[member]
             if not group.members:
                 del self._groups[key]
 
-    async def _run(self, server: ApiServer, watch: Watch) -> None:
+    async def _run(self, server: ApiServer, tracker: ChangeTracker) -> None:
         """While there are groups."""
         rounds: set[asyncio.Task[None]] = set()
         stopping = asyncio.create_task(server.stopping.wait(), name="graphql.stopping")
-        looking = asyncio.create_task(self._look(server, watch, rounds), name="graphql.look")
+        polling = asyncio.create_task(self._poll_leader(server, tracker, rounds), name="graphql.look")
         try:
-            await asyncio.wait([stopping, looking], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([stopping, polling], return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for task in (stopping, looking, *rounds):
+            for task in (stopping, polling, *rounds):
                 task.cancel()
-            await asyncio.wait([stopping, looking, *rounds])
+            await asyncio.wait([stopping, polling, *rounds])
 
-    async def _look(self, server: ApiServer, watch: Watch, rounds: set[asyncio.Task[None]]) -> None:
+    async def _poll_leader(
+        self, server: ApiServer, tracker: ChangeTracker, rounds: set[asyncio.Task[None]]
+    ) -> None:
         loop = asyncio.get_running_loop()
         heard_at = loop.time()
         while self._groups:
-            began_at = loop.time()
+            started_at = loop.time()
             wants_running = any("status" in group.subscribed.selected for group in self._groups.values())
             try:
-                watch.take(
-                    await server.node.ask(LookAround(watch.place, wants_running and watch.begins_beat))
+                tracker.update(
+                    await server.node.call_leader(
+                        PollChanges(tracker.log_index, wants_running and tracker.next_poll_starts_beat)
+                    )
                 )
                 heard_at = loop.time()
             except ThaiyyalError as error:
-                if loop.time() - heard_at > UNHEARD_S_MAX:
-                    self._send_away(Unavailable(f"this node cannot tell what changes: {error.message}"))
+                if loop.time() - heard_at > LEADER_UNREACHABLE_S_MAX:
+                    self._disconnect_all(Unavailable(f"this node cannot tell what changes: {error.message}"))
             else:
                 for number, group in enumerate(list(self._groups.values()), start=1):
-                    if not group.has_round and (due := _due(group, watch)):
+                    if not group.has_round and (pending := _pending_messages(group, tracker)):
                         group.has_round = True
                         rounds.add(
-                            task := asyncio.create_task(self._round(group, due, watch), name="graphql.round")
+                            task := asyncio.create_task(
+                                self._round(group, pending, tracker), name="graphql.round"
+                            )
                         )
                         task.add_done_callback(rounds.discard)
                     if number % _GROUPS_SLICE == 0:
                         await asyncio.sleep(0)
-            await asyncio.sleep(max(began_at + LOOK_S - loop.time(), LOOK_S / 10))
-        self._watch = None
+            await asyncio.sleep(max(started_at + POLL_INTERVAL_S - loop.time(), POLL_INTERVAL_S / 10))
+        self._tracker = None
 
-    def _send_away(self, error: ThaiyyalError) -> None:
+    def _disconnect_all(self, error: ThaiyyalError) -> None:
         for group in self._groups.values():
             for member in group.members:
-                member.give(error)
+                member.deliver(error)
 
-    async def _round(self, group: _Group, due: list[_Due], watch: Watch) -> None:
-        async def tell(each: _Due) -> None:
+    async def _round(self, group: _Group, pending: list[_PendingMessage], tracker: ChangeTracker) -> None:
+        async def send(each: _PendingMessage) -> None:
             while each.members:
                 async with self._rounds:
-                    await _tell(group, each, watch.beat)
+                    await _send_message(group, each, tracker.beat)
 
         try:
-            await asyncio.gather(*map(tell, due))
+            await asyncio.gather(*map(send, pending))
         finally:
             group.has_round = False
 
 
-def _due(group: _Group, watch: Watch) -> list[_Due]:
+def _pending_messages(group: _Group, tracker: ChangeTracker) -> list[_PendingMessage]:
     """Members for whom there is certainly nothing move on at once."""
-    assert watch.place is not None, "the leader has answered"
-    cohorts: dict[_Place, list[_Member]] = {}
+    assert tracker.log_index is not None, "the leader has answered"
+    cohorts: dict[_Position, list[_Member]] = {}
     for member in group.members:
         if (
-            member.waits is not None
-            and member.not_before <= watch.beat
-            and (member.place.entry or 0) <= watch.place
+            member.waiter is not None
+            and member.not_before <= tracker.beat
+            and (member.position.entry or 0) <= tracker.log_index
         ):
-            cohorts.setdefault(member.place, []).append(member)
+            cohorts.setdefault(member.position, []).append(member)
     found, selected = [], group.subscribed.selected
     for before, members in cohorts.items():
-        is_new_beat, moved = before.beat != watch.beat, []
+        is_new_beat, moved = before.beat != tracker.beat, []
         if "status" in selected and before.running is not None:
-            moved = watch.moved(before.running, group.tenant, group.workflow)
-        looks = sorted(
-            name for name in _LOOKED_AT & selected if is_new_beat and (name, b"") not in before.seen
+            moved = tracker.running_changes(before.running, group.tenant, group.workflow)
+        polled_fields = sorted(
+            name for name in _POLLED_FIELDS & selected if is_new_beat and (name, b"") not in before.seen
         )
-        after = _Place(watch.place, watch.running, before.seen, watch.beat)
-        is_owed = before.beat < 0 or any(
-            each.told[0] != watch.place and watch.beat - each.told[1] >= KEEP_UP_BEATS for each in members
+        after = _Position(tracker.log_index, tracker.running, before.seen, tracker.beat)
+        must_send = before.beat < 0 or any(
+            each.last_sent[0] != tracker.log_index
+            and tracker.beat - each.last_sent[1] >= CURSOR_REFRESH_BEATS
+            for each in members
         )
-        asks_log = before.entry is not None and watch.may_have_changed(
+        reads_log = before.entry is not None and tracker.may_have_changed(
             before.entry, group.kinds, group.tenant, group.workflow
         )
-        if not (asks_log or moved or looks or is_owed):
+        if not (reads_log or moved or polled_fields or must_send):
             for member in members:
-                member.place = after
+                member.position = after
             continue
         equals: dict[Hashable, list[_Member]] = {}
         for member in members:
-            equals.setdefault(_rights_of(member.call), []).append(member)
-        found += [_Due(each, before, after, asks_log, moved, looks, is_owed) for each in equals.values()]
+            equals.setdefault(_authorization_key(member.call), []).append(member)
+        found += [
+            _PendingMessage(each, before, after, reads_log, moved, polled_fields, must_send)
+            for each in equals.values()
+        ]
     return found
 
 
-def _rights_of(call: Call) -> Hashable:
+def _authorization_key(call: Call) -> Hashable:
     """Equal for those who get the same answers. Where rules may speak of somebody, or marked values are opened for them
     and recorded as seen, that is nobody else."""
-    caller, judging = call.caller, call.node.judging
-    is_ruled = judging is not None and judging.are_given(caller) is not False
-    if is_ruled or (not caller.wants_masks and permits(caller, Permission.DATA_READ)):
-        return *who_is(caller), caller.reason, caller.wants_masks
+    caller, policies = call.caller, call.node.policies
+    has_policies = policies is not None and policies.are_given(caller) is not False
+    if has_policies or (not caller.wants_masks and permits(caller, Permission.DATA_READ)):
+        return *caller_cache_key(caller), caller.reason, caller.wants_masks
     return caller.role, caller.everywhere, caller.wants_masks
 
 
-async def _tell(group: _Group, due: _Due, beat: int) -> None:
+async def _send_message(group: _Group, pending: _PendingMessage, beat: int) -> None:
     """Make the message for the first of the members, and give it to all that it is good for; `due` keeps the others."""
-    first = due.members[0]
-    members, due.members = due.members, []
+    first = pending.members[0]
+    members, pending.members = pending.members, []
     failures = max(each.failures for each in members)
-    portion = min(each.portion for each in members)
-    way = WayBack(first.call)
-    on_record.set(set())
+    batch_size = min(each.batch_size for each in members)
+    bridge = GraphqlApiBridge(first.call)
+    recorded_reads.set(set())
     try:
-        done, after = await _make(group, due, first, way, portion, is_last=failures + 1 >= TRIES_MAX)
+        done, after = await _build_message(
+            group, pending, first, bridge, batch_size, is_last=failures + 1 >= TRIES_MAX
+        )
     except Forbidden as error:
-        first.give(error)
-        due.members = members[1:]
+        first.deliver(error)
+        pending.members = members[1:]
         return
     except ThaiyyalError as error:
-        _try_again(members, beat, error)
+        _schedule_retry(members, beat, error)
         return
     except Exception:  # the edge of a task
         log.exception("a message failed by a fault of ours", extra={"event": "graphql.fault"})
-        _try_again(members, beat, Unavailable("the node met an unexpected error and logged it"))
+        _schedule_retry(members, beat, Unavailable("the node met an unexpected error and logged it"))
         return
     if done is not None and failures + 1 < TRIES_MAX:
-        is_too_much = done.results[0].data == b"null" or bool(way.statuses & _TOO_MUCH)
+        is_too_much = done.results[0].data == b"null" or bool(bridge.statuses & _OVERSIZE_STATUSES)
         # A field that fails is tried once more, as for a change of leader; then the message has its error.
-        if is_too_much or done.is_partial or (way.statuses & _PASSING and not failures):
+        if is_too_much or done.is_partial or (bridge.statuses & _TRANSIENT_STATUSES and not failures):
             for member in members:
-                member.portion = portion.cut(failures) if is_too_much else portion
-            _try_again(members, beat, None)
+                member.batch_size = batch_size.reduced(failures) if is_too_much else batch_size
+            _schedule_retry(members, beat, None)
             return
-    if way.statuses & _PERSONAL:
+    if bridge.statuses & _CALLER_SPECIFIC_STATUSES:
         own = first.call.caller.subject
-        due.members = [each for each in members if each.call.caller.subject != own]
+        pending.members = [each for each in members if each.call.caller.subject != own]
         members = [each for each in members if each.call.caller.subject == own]
     message = None
-    if done is not None and (done.has_news or due.is_owed):
+    if done is not None and (done.has_news or pending.must_send):
         cursor = _cursor(first.call, after)
-        message = Message(body_of(done.results[0], cursor), cursor)
+        message = SubscriptionMessage(encode_response(done.results[0], cursor), cursor)
     for number, member in enumerate(members, start=1):
-        member.place, member.failures = after, 0
-        member.portion = Portion() if after.entry == due.after.entry else portion.grown()
+        member.position, member.failures = after, 0
+        member.batch_size = AdaptiveBatchSize() if after.entry == pending.after.entry else batch_size.grown()
         if message is not None:
-            member.told = after.entry, beat
-            member.give(message)
+            member.last_sent = after.entry, beat
+            member.deliver(message)
             if number % _MEMBERS_SLICE == 0:
                 await asyncio.sleep(0)
 
 
-def _try_again(members: list[_Member], beat: int, error: ThaiyyalError | None) -> None:
+def _schedule_retry(members: list[_Member], beat: int, error: ThaiyyalError | None) -> None:
     for member in members:
         member.failures += 1
         member.not_before = beat + member.failures
         if error is not None and member.failures >= TRIES_MAX:
-            member.give(error)
+            member.deliver(error)
 
 
-async def _make(
-    group: _Group, due: _Due, member: _Member, way: WayBack, portion: Portion, *, is_last: bool
-) -> tuple[Done | None, _Place]:
+async def _build_message(
+    group: _Group,
+    pending: _PendingMessage,
+    member: _Member,
+    bridge: GraphqlApiBridge,
+    batch_size: AdaptiveBatchSize,
+    *,
+    is_last: bool,
+) -> tuple[JobDone | None, _Position]:
     """The message, if there may be one, and where it ends. At the last try one that cannot be made says `missed`.
     Raises ThaiyyalError."""
-    call, before, after = member.call, due.before, due.after
+    call, before, after = member.call, pending.before, pending.after
     assert after.entry is not None
-    limit = portion.of(group.subscribed.things_max)
-    if len(due.moved) > limit and before.running is not None:
-        after = after._replace(running=before.running.symmetric_difference(due.moved[:limit]))
-    changed = Changed(after.entry or 0, is_missed=before.entry is None)
-    if before.entry is not None and (due.asks_log or due.moved):
-        since = before.entry if due.asks_log else changed.up_to
-        also = [(id, workflow) for id, _, workflow, _ in due.moved[:limit]]
+    limit = batch_size.of(group.subscribed.things_max)
+    if len(pending.moved) > limit and before.running is not None:
+        after = after._replace(running=before.running.symmetric_difference(pending.moved[:limit]))
+    changed = ChangedIds(after.entry or 0, is_missed=before.entry is None)
+    if before.entry is not None and (pending.reads_log or pending.moved):
+        since = before.entry if pending.reads_log else changed.up_to
+        also = [(id, workflow) for id, _, workflow, _ in pending.moved[:limit]]
         with acting_as(call.caller):
-            caller = await call.server.entrance.permitted(
-                replace(call.caller, asks=""), where_changes_are, {}
-            )
+            caller = await call.server.guard.authorize(replace(call.caller, asks=""), get_changes_cursor, {})
         with acting_as(caller):
-            changed = await call.ask(
+            changed = await call.call_leader(
                 ListChanges(since, changed.up_to, group.kinds, group.workflow, limit, also)
             )
     after = after._replace(entry=changed.up_to)
-    things = (
+    changed_ids = (
         changed.executions,
-        changed.letters,
-        changed.letters_gone,
+        changed.dead_letters,
+        changed.dead_letters_gone,
         changed.workflows,
         changed.workflows_gone,
     )
-    if not (any(things) or changed.is_missed or due.looks or due.is_owed):
+    if not (any(changed_ids) or changed.is_missed or pending.polled_fields or pending.must_send):
         return None, after
-    call.node.part(Resolvers).counts["missed_total"] += changed.is_missed
-    news = News(_cursor(call, after), changed.is_missed, *things, due.looks, dict(before.seen))
-    done = await way.resolve(replace(member.job, news=news))
-    assert isinstance(done, Done), "it has news"
+    call.node.service(GraphqlResolverService).counts["missed_total"] += changed.is_missed
+    news = ChangeBatch(
+        _cursor(call, after), changed.is_missed, *changed_ids, pending.polled_fields, dict(before.seen)
+    )
+    done = await bridge.resolve(replace(member.job, news=news))
+    assert isinstance(done, JobDone), "it has news"
     if done.results[0].data == b"null" and is_last:
         why = done.results[0].errors
-        done = await way.resolve(replace(member.job, news=News(news.cursor, True, seen=news.seen)))
-        assert isinstance(done, Done), "it has news"
+        done = await bridge.resolve(replace(member.job, news=ChangeBatch(news.cursor, True, seen=news.seen)))
+        assert isinstance(done, JobDone), "it has news"
         done = replace(done, results=[replace(done.results[0], errors=why)])
     return done, after._replace(seen=tuple(sorted(done.seen.items())))
 
 
-def _cursor(call: Call, place: _Place) -> str:
-    return cursor_of(call.node.part(Resolvers).cluster_id, place.entry or 0)
+def _cursor(call: Call, position: _Position) -> str:
+    return cursor_of(call.node.service(GraphqlResolverService).cluster_id, position.entry or 0)

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from node.api.problems import ApiError
+from node.api.responses.problems import ApiError
 
 _CHARS_MAX: Final = 2000
 _decode: Final = msgspec.msgpack.Decoder(tuple[bytes, list[Annotated[int, Meta(ge=0)]]]).decode
@@ -18,20 +18,24 @@ _decode: Final = msgspec.msgpack.Decoder(tuple[bytes, list[Annotated[int, Meta(g
 
 def cursor_of(cluster_id: str, index: int) -> str:
     """Behind this entry."""
-    return base64.urlsafe_b64encode(msgspec.msgpack.encode((_mark(cluster_id), [index]))).decode().rstrip("=")
+    return (
+        base64.urlsafe_b64encode(msgspec.msgpack.encode((_cluster_fingerprint(cluster_id), [index])))
+        .decode()
+        .rstrip("=")
+    )
 
 
 def index_of(cluster_id: str, cursor: str) -> int | None:
     """None: it is of another cluster, or of other logs. Raises ApiError for what is no cursor."""
     try:
-        mark, places = _decode(base64.urlsafe_b64decode(cursor[:_CHARS_MAX] + "=="))
+        fingerprint, indexes = _decode(base64.urlsafe_b64decode(cursor[:_CHARS_MAX] + "=="))
     except (ValueError, msgspec.MsgspecError):
         advice = "Give what `changesCursor` has answered, or the `cursor` of a message."
         raise ApiError(
             "invalid_value", f"after: {cursor[:100]!r} is no cursor of changes", what_to_do=advice
         ) from None
-    return int(places[0]) if mark == _mark(cluster_id) and len(places) == 1 else None
+    return int(indexes[0]) if fingerprint == _cluster_fingerprint(cluster_id) and len(indexes) == 1 else None
 
 
-def _mark(cluster_id: str) -> bytes:
+def _cluster_fingerprint(cluster_id: str) -> bytes:
     return hashlib.sha256(cluster_id.encode()).digest()[:6]

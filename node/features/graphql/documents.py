@@ -10,8 +10,8 @@ import msgspec
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import (
-    ADDITIONS,
     COUNT,
+    CREATE_PROBLEMS,
     CURSOR_QUERY,
     LIMIT_QUERY,
     TEXT,
@@ -21,18 +21,23 @@ from node.api.openapi.schema import (
     object_of,
     ref,
 )
-from node.api.render import page_json, time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.responses.render import page_json, time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.state.levels import GRAPHQL_LEVEL
+from node.authorization.permissions import Permission
+from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
 from node.errors import Problem, RequestInvalid
-from node.features.graphql.background import Resolvers
-from node.features.graphql.questions import DeleteDocument, GetDocument, ListDocuments, PutDocument
-from node.features.graphql.state import PREFIX, Document, id_of
-from node.features.graphql.way_back import WayBack
-from node.graphql.messages import Done, Job
-from node.rights.permissions import Permission
+from node.features.graphql.api_bridge import GraphqlApiBridge
+from node.features.graphql.background import GraphqlResolverService
+from node.features.graphql.queries import (
+    DeleteDocumentMutation,
+    GetDocument,
+    ListDocuments,
+    PutDocumentMutation,
+)
+from node.features.graphql.resolver.messages import GraphqlJob, JobDone
+from node.features.graphql.state import PREFIX, TrustedDocument, id_of
 
 
 class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -44,7 +49,7 @@ class DocumentBody(Struct, frozen=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-def whole_id(id: str) -> str:
+def normalize_document_id(id: str) -> str:
     """The hash alone will do."""
     return PREFIX + id[:100].lower().removeprefix(PREFIX)
 
@@ -60,22 +65,24 @@ def _check_level(call: Call) -> None:
     {200: "Document", 201: "Document"},
     tag="access",
     body=DocumentBody,
-    problems=ADDITIONS,
+    problems=CREATE_PROBLEMS,
 )
 async def put_document(call: Call) -> AnyReply:
     """Trust a document of GraphQL; its id is the SHA-256 of its very text."""
     fields = await call.read(DocumentBody)
     _check_level(call)
-    with call.node.part(Resolvers).admitted(call.caller.subject):
-        checked = await WayBack(call).resolve(Job(text=fields.text, mode="check"))
-    assert isinstance(checked, Done), "nothing is followed"
+    with call.node.service(GraphqlResolverService).admit(call.caller.subject):
+        checked = await GraphqlApiBridge(call).resolve(GraphqlJob(text=fields.text, mode="check"))
+    assert isinstance(checked, JobDone), "nothing is followed"
     if errors := checked.results[0].errors:
         problems = [_problem(each) for each in msgspec.json.decode(errors)]
         raise RequestInvalid(problems[0].message, code="document_invalid", problems=problems)
     if fields.dry_run:
-        found, is_new = Document(fields.text, fields.name, time.time(), call.caller.subject), False
+        found, is_new = TrustedDocument(fields.text, fields.name, time.time(), call.caller.subject), False
     else:
-        found, is_new = await call.ask(PutDocument(call.caller.tenant, fields.text, fields.name))
+        found, is_new = await call.call_leader(
+            PutDocumentMutation(call.caller.tenant, fields.text, fields.name)
+        )
     return Reply(as_json(_object(id_of(fields.text), found.size, found)), status=201 if is_new else 200)
 
 
@@ -99,9 +106,11 @@ def _problem(error: Json) -> Problem:
 async def list_documents(call: Call) -> AnyReply:
     """The trusted documents of the tenant, by their ids."""
     query = call.query()
-    limit = query.whole("limit", 100)
+    limit = query.integer("limit", 100)
     _check_level(call)
-    found = await call.ask(ListDocuments(call.caller.tenant, query.get("cursor", "")[:100], limit + 1))
+    found = await call.call_leader(
+        ListDocuments(call.caller.tenant, query.get("cursor", "")[:100], limit + 1)
+    )
     items = [_object(each.id, each.size, each.document) for each in found[:limit]]
     return Reply(page_json("items", items, found[limit - 1].id if len(found) > limit else None))
 
@@ -119,8 +128,8 @@ async def get_document(call: Call) -> AnyReply:
     """One trusted document, with its text."""
     call.query()
     _check_level(call)
-    id = whole_id(call.parameters["id"])
-    found = await call.ask(GetDocument(call.caller.tenant, id))
+    id = normalize_document_id(call.parameters["id"])
+    found = await call.call_leader(GetDocument(call.caller.tenant, id))
     return Reply(as_json(_object(id, found.size, found) | {"text": found.text}))
 
 
@@ -135,11 +144,13 @@ async def get_document(call: Call) -> AnyReply:
 async def delete_document(call: Call) -> AnyReply:
     """Trust a document no more; its subscriptions end for tokens that may run nothing else."""
     _check_level(call)
-    await call.ask(DeleteDocument(call.caller.tenant, whole_id(call.parameters["id"])))
+    await call.call_leader(
+        DeleteDocumentMutation(call.caller.tenant, normalize_document_id(call.parameters["id"]))
+    )
     return Reply(b"", status=204, content_type="")
 
 
-def _object(id: str, size: int, document: Document) -> dict[str, Any]:
+def _object(id: str, size: int, document: TrustedDocument) -> dict[str, Any]:
     return {
         "id": id,
         "name": document.name,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.telemetry.metrics import Group, Metric
+from node.telemetry.metrics import Metric, MetricGroup
 
-METRICS: Final = Group(
+METRICS: Final = MetricGroup(
     "GraphQL",
     (
         Metric(

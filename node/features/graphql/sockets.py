@@ -15,22 +15,22 @@ from aiohttp import WSMsgType, web
 from msgspec import Meta, Raw, Struct, field
 from multidict import CIMultiDict
 
-from node.api.authentication import Unauthenticated
-from node.api.bodies import check_depth, reader_of
-from node.api.call_reports import report_of
+from node.api.audit.call_reports import audit_report_of
+from node.api.auth.authentication import Unauthenticated
 from node.api.connections import error_reply
-from node.api.problems import ApiError
-from node.api.reasons import MASKS, REASON
-from node.api.replies import AnyReply, SocketReply
+from node.api.requests.bodies import check_depth, reader_of
+from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply, SocketReply
 from node.api.router import Route
 from node.api.server import Call
 from node.caller import set_caller
-from node.cluster.payloads.masking import on_record
+from node.cluster.payloads.masking import recorded_reads
 from node.errors import Forbidden, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
-from node.features.graphql.answers import body_of, refusal
-from node.features.graphql.asking import GraphqlBody, Messages, ask
-from node.features.graphql.way_back import WayBack
-from node.graphql.messages import Result
+from node.features.graphql.api_bridge import GraphqlApiBridge
+from node.features.graphql.dispatch import GraphqlBody, SubscriptionStream, dispatch_request
+from node.features.graphql.resolver.messages import GraphqlResult
+from node.features.graphql.responses import encode_response, rejection_for
 
 log = logging.getLogger(__name__)
 
@@ -43,11 +43,13 @@ strangers_max: Final = 256
 """Sockets that have not logged in yet."""
 INIT_S: Final = 5.0
 _CLOSE_S: Final = 2.0
-_OF_LOGINS: Final = {name.lower() for name in ("Authorization", "X-Thaiyyal-Tenant", REASON, MASKS)}
-_AGAIN_LATER: Final = 1013  # of RFC 6455; the others are those of the protocol
+_AUTH_HEADERS: Final = {
+    name.lower() for name in ("Authorization", "X-Thaiyyal-Tenant", REASON_HEADER, MASKS_HEADER)
+}
+_TRY_AGAIN_LATER: Final = 1013  # of RFC 6455; the others are those of the protocol
 
 
-class _Sent(Struct, frozen=True):
+class _ClientMessage(Struct, frozen=True):
     """A message of the client."""
 
     type: Literal["connection_init", "ping", "pong", "subscribe", "complete"]
@@ -55,14 +57,14 @@ class _Sent(Struct, frozen=True):
     payload: Raw = field(default_factory=Raw)
 
 
-class _Closing(Exception):
+class _CloseSocket(Exception):
     def __init__(self, code: int, reason: str) -> None:
         super().__init__()
         self.code = code
         self.reason = reason
 
 
-class _Strangers:
+class _UnauthenticatedSockets:
     count = 0
 
 
@@ -83,12 +85,12 @@ def socket_for(call: Call, route: Route) -> AnyReply:
         )
     if not socket.can_prepare(call.request).ok:
         raise ApiError("malformed_http", "this is no handshake of a websocket (RFC 6455)")
-    if call.server.own(_Strangers).count >= strangers_max:
+    if call.server.singleton(_UnauthenticatedSockets).count >= strangers_max:
         raise Overloaded(f"{strangers_max} websockets have not logged in yet", limit="strangers_max")
-    return SocketReply(socket, _Conversation(call, route, socket).run)
+    return SocketReply(socket, _SocketSession(call, route, socket).run)
 
 
-class _Conversation:
+class _SocketSession:
     """Owner of one socket, and of the tasks of its operations."""
 
     def __init__(self, call: Call, route: Route, socket: web.WebSocketResponse) -> None:
@@ -97,10 +99,10 @@ class _Conversation:
         self._socket = socket
         self._headers: Mapping[str, str] | None = None
         self._operations: dict[str, asyncio.Task[None]] = {}
-        self._ways: dict[WayBack, str] = {}
+        self._bridges: dict[GraphqlApiBridge, str] = {}
         """Of operations whose answers are not written yet, with their ids."""
         self._outbox: dict[asyncio.Future[None], bytes] = {}
-        self._has_mail = asyncio.Event()
+        self._outbox_ready = asyncio.Event()
 
     async def run(self) -> None:
         try:
@@ -109,48 +111,48 @@ class _Conversation:
                 tasks.create_task(self._write(), name="graphql.socket_writer")
                 await self._log_in()
                 while True:
-                    await self._take(await self._next(), tasks)
-        except* _Closing as closings:
+                    await self._handle_message(await self._receive(), tasks)
+        except* _CloseSocket as closings:
             first = closings.exceptions[0]
         # Not inside `except*`, where early Python 3.11 makes a group of a cancellation, and so a fault.
-        assert isinstance(first, _Closing)
+        assert isinstance(first, _CloseSocket)
         reason = first.reason.encode(errors="replace")[:120].decode(errors="ignore")
         with contextlib.suppress(TimeoutError, ConnectionError):
             async with asyncio.timeout(_CLOSE_S):
                 while (transport := self._request.transport) and transport.get_write_buffer_size():  # noqa: ASYNC110
                     await asyncio.sleep(_CLOSE_S / 50)
-                await self._tell_doubts(reason)
+                await self._report_in_doubt_mutations(reason)
                 await self._socket.close(code=first.code, message=reason.encode(), drain=False)
                 return
         if self._request.transport is not None:  # the reader stays behind, and would keep the socket open
             self._request.transport.abort()
 
-    async def _tell_doubts(self, reason: str) -> None:
+    async def _report_in_doubt_mutations(self, reason: str) -> None:
         """Clients send again what a closed socket has left open; a mutation that has begun is not left so."""
-        for way, id in self._ways.items():
-            if way.mutations:
+        for bridge, id in self._bridges.items():
+            if bridge.mutations:
                 error = OutcomeUnknown(
-                    f"{way.mutations} of the mutations have begun, and the socket closes: {reason}"
+                    f"{bridge.mutations} of the mutations have begun, and the socket closes: {reason}"
                 )
-                errors = refusal(error, self._request.request_id).result.errors
+                errors = rejection_for(error, self._request.request_id).result.errors
                 await self._socket.send_frame(_message(id, "error", errors), WSMsgType.TEXT)
 
     async def _end_with_node(self) -> None:
         await self._server.stopping.wait()
-        raise _Closing(_AGAIN_LATER, "the node is stopping")
+        raise _CloseSocket(_TRY_AGAIN_LATER, "the node is stopping")
 
-    async def _next(self) -> _Sent:
+    async def _receive(self) -> _ClientMessage:
         """Pings are answered on the way. Raises _Closing."""
         while True:
             message = await self._socket.receive()
             if message.type not in (WSMsgType.TEXT, WSMsgType.BINARY):
-                raise _Closing(1000, "")
+                raise _CloseSocket(1000, "")
             data = message.data.encode() if message.type is WSMsgType.TEXT else message.data
             try:
                 await check_depth(data, self._server.node.settings.json_depth_max)
-                sent: _Sent = reader_of(_Sent).decode(data)
+                sent: _ClientMessage = reader_of(_ClientMessage).decode(data)
             except ApiError as error:
-                raise _Closing(4400, error.message) from None
+                raise _CloseSocket(4400, error.message) from None
             if sent.type == "ping":
                 await self._send(b'{"type":"pong"}')
             elif sent.type != "pong":
@@ -159,52 +161,52 @@ class _Conversation:
 
     async def _log_in(self) -> None:
         """Raises _Closing."""
-        strangers = self._server.own(_Strangers)
-        strangers.count += 1
+        unauthenticated = self._server.singleton(_UnauthenticatedSockets)
+        unauthenticated.count += 1
         try:
             async with asyncio.timeout(INIT_S):
-                sent = await self._next()
+                sent = await self._receive()
         except TimeoutError:
-            raise _Closing(4408, "Connection initialisation timeout") from None
+            raise _CloseSocket(4408, "Connection initialisation timeout") from None
         finally:
-            strangers.count -= 1
+            unauthenticated.count -= 1
         if sent.type != "connection_init":
-            raise _Closing(4401, "Unauthorized")
+            raise _CloseSocket(4401, "Unauthorized")
         headers = CIMultiDict(
-            (name, value) for name, value in self._request.headers.items() if name.lower() in _OF_LOGINS
+            (name, value) for name, value in self._request.headers.items() if name.lower() in _AUTH_HEADERS
         )
         headers.update(_headers_in(sent.payload))
         self._headers = headers
         try:
-            await self._let_in()
+            await self._authenticate()
         except ThaiyyalError as error:
-            raise _Closing(_AGAIN_LATER, error.message) from None
+            raise _CloseSocket(_TRY_AGAIN_LATER, error.message) from None
         await self._send(b'{"type":"connection_ack"}')
 
-    async def _let_in(self) -> Call:
+    async def _authenticate(self) -> Call:
         """As for a request of its own. Raises _Closing for who is not, Overloaded, Unavailable."""
         request, server, route = self._request, self._server, self._route
         request.request_id = server.new_request_id()
         set_caller(None)
         try:
-            caller, shown = await server.entrance.let_in(request, route, {}, self._headers)
+            caller, shown = await server.guard.admit(request, route, {}, self._headers)
         except (Unauthenticated, Forbidden, ApiError) as error:
-            if report := report_of(request, route, {}, error_reply(error, request.request_id)):
-                server.node.tell(report)
-            raise _Closing(4403, error.message) from None
+            if report := audit_report_of(request, route, {}, error_reply(error, request.request_id)):
+                server.node.report_call(report)
+            raise _CloseSocket(4403, error.message) from None
         return Call(request, route, {}, server, caller, shown)
 
-    async def _take(self, sent: _Sent, tasks: asyncio.TaskGroup) -> None:
+    async def _handle_message(self, sent: _ClientMessage, tasks: asyncio.TaskGroup) -> None:
         if sent.type == "connection_init":
-            raise _Closing(4429, "Too many initialisation requests")
+            raise _CloseSocket(4429, "Too many initialisation requests")
         if sent.id is None:
-            raise _Closing(4400, f"a message `{sent.type}` has an `id`")
+            raise _CloseSocket(4400, f"a message `{sent.type}` has an `id`")
         if sent.type == "complete":
             if (task := self._operations.pop(sent.id, None)) is not None:
                 task.cancel()
-                self._ways = {way: id for way, id in self._ways.items() if id != sent.id}
+                self._bridges = {bridge: id for bridge, id in self._bridges.items() if id != sent.id}
         elif sent.id in self._operations:
-            raise _Closing(4409, f"Subscriber for {sent.id} already exists")
+            raise _CloseSocket(4409, f"Subscriber for {sent.id} already exists")
         elif len(self._operations) >= socket_operations_max:
             text = f"this websocket has {socket_operations_max} operations (limit: socket_operations_max)"
             await self._refuse(
@@ -212,63 +214,63 @@ class _Conversation:
             )
         else:
             try:
-                asked: GraphqlBody = reader_of(GraphqlBody).decode(bytes(sent.payload))
+                body: GraphqlBody = reader_of(GraphqlBody).decode(bytes(sent.payload))
             except ApiError as error:
-                raise _Closing(4400, error.message) from None
+                raise _CloseSocket(4400, error.message) from None
             self._operations[sent.id] = tasks.create_task(
-                self._operate(sent.id, asked), name="graphql.operation"
+                self._run_operation(sent.id, body), name="graphql.operation"
             )
         await asyncio.sleep(0)
 
-    async def _operate(self, id: str, asked: GraphqlBody) -> None:
+    async def _run_operation(self, id: str, body: GraphqlBody) -> None:
         """Raises _Closing where the client is to connect again."""
         assert self._headers is not None, "it has logged in"
-        on_record.set(set())
-        call = way = None
+        recorded_reads.set(set())
+        call = bridge = None
         try:
-            call = await self._let_in()
-            self._ways[way := WayBack(call)] = id
-            found = await ask(call, asked, self._headers, way=way)
-            del asked  # a subscription would keep all of its message
-            if not isinstance(found, Result):
+            call = await self._authenticate()
+            self._bridges[bridge := GraphqlApiBridge(call)] = id
+            found = await dispatch_request(call, body, self._headers, way=bridge)
+            del body  # a subscription would keep all of its message
+            if not isinstance(found, GraphqlResult):
                 await self._follow(id, found)
             elif not found.data:
                 await self._end(id, "error", found.errors)
             else:
-                await self._send(_message(id, "next", body_of(found)))
+                await self._send(_message(id, "next", encode_response(found)))
                 await self._end(id, "complete")
         except Unavailable as error:
             # Nothing of it has run, and clients repeat only what a closed socket has left open.
-            raise _Closing(_AGAIN_LATER, error.message) from None
+            raise _CloseSocket(_TRY_AGAIN_LATER, error.message) from None
         except ThaiyyalError as error:
             request_id = self._request.request_id if call is None else call.caller.request_id
-            if report := report_of(self._request, self._route, {}, error_reply(error, request_id)):
-                self._server.node.tell(report)
+            if report := audit_report_of(self._request, self._route, {}, error_reply(error, request_id)):
+                self._server.node.report_call(report)
             await self._refuse(id, error, request_id)
-        except _Closing:
+        except _CloseSocket:
             raise
         except Exception:  # the edge of a request
             log.exception(
                 "a request failed by a fault of ours", extra={"event": "api.fault", "route": self._route.path}
             )
-            raise _Closing(4500, "the node met an unexpected error and logged it") from None
-        if way is not None:
-            self._ways.pop(way, None)
+            raise _CloseSocket(4500, "the node met an unexpected error and logged it") from None
+        if bridge is not None:
+            self._bridges.pop(bridge, None)
 
-    async def _follow(self, id: str, messages: Messages) -> None:
+    async def _follow(self, id: str, messages: SubscriptionStream) -> None:
         try:
             async with contextlib.aclosing(messages):
                 async for message in messages:
                     if message is not None:
                         await self._send(_message(id, "next", message.body))
         except (Unauthenticated, Forbidden) as error:
-            raise _Closing(4403, error.message) from None
+            raise _CloseSocket(4403, error.message) from None
         except ThaiyyalError as error:
-            raise _Closing(_AGAIN_LATER, error.message) from None
+            raise _CloseSocket(_TRY_AGAIN_LATER, error.message) from None
         await self._end(id, "complete")
 
     async def _refuse(self, id: str, error: ThaiyyalError, request_id: str) -> None:
-        await self._end(id, "error", refusal(error, request_id).result.errors)
+        await self._end(id, "error", rejection_for(error, request_id).result.errors)
 
     async def _end(self, id: str, kind: str, payload: bytes = b"") -> None:
         """Its id is free before the client hears of that."""
@@ -279,7 +281,7 @@ class _Conversation:
         """Waits for its turn, and for a slow reader. Who gives that up takes the message back."""
         written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._outbox[written] = message
-        self._has_mail.set()
+        self._outbox_ready.set()
         try:
             await written
         finally:
@@ -289,8 +291,8 @@ class _Conversation:
         """One message at a time. Operations must not: in aiohttp all wait for one future, which each could cancel.
         Raises _Closing."""
         while True:
-            await self._has_mail.wait()
-            self._has_mail.clear()
+            await self._outbox_ready.wait()
+            self._outbox_ready.clear()
             while self._outbox:
                 written = next(iter(self._outbox))
                 try:
@@ -299,7 +301,7 @@ class _Conversation:
                 except (TimeoutError, ConnectionError):
                     if self._request.transport is not None:
                         self._request.transport.abort()
-                    raise _Closing(1001, "the client takes nothing") from None
+                    raise _CloseSocket(1001, "the client takes nothing") from None
                 if not written.done():
                     written.set_result(None)
 
@@ -316,9 +318,11 @@ def _headers_in(payload: Raw) -> dict[str, str]:
             msgspec.json.decode(bytes(payload) or b"null", type=dict[str, Any] | None) or {}
         )
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise _Closing(4400, "the payload of `connection_init` is an object") from None
+        raise _CloseSocket(4400, "the payload of `connection_init` is an object") from None
     if isinstance(given.get("headers"), dict):
         given |= given["headers"]
     return {
-        name: value for name, value in given.items() if name.lower() in _OF_LOGINS and isinstance(value, str)
+        name: value
+        for name, value in given.items()
+        if name.lower() in _AUTH_HEADERS and isinstance(value, str)
     }

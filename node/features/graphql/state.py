@@ -8,9 +8,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.levels import GRAPHQL_LEVEL
-from node.coordinator.state.moment import Moment
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 
@@ -22,7 +22,7 @@ documents_bytes_max: Final = 8 * 1024 * 1024
 Key = tuple[str, str]  # (tenant, id)
 
 
-class Document(Struct, array_like=True, frozen=True, gc=False):
+class TrustedDocument(Struct, array_like=True, frozen=True, gc=False):
     """It belongs to the tenant. `name` is for people: that of its file, say."""
 
     text: str
@@ -36,7 +36,7 @@ class Document(Struct, array_like=True, frozen=True, gc=False):
         return len(self.text.encode())
 
 
-class Documents(Rows[Key, Document]):
+class TrustedDocumentRows(Rows[Key, TrustedDocument]):
     """With the size of each, by tenant and id."""
 
     __slots__ = ("sizes",)
@@ -45,7 +45,7 @@ class Documents(Rows[Key, Document]):
         super().__init__()
         self.sizes: dict[str, dict[str, int]] = {}
 
-    def __setitem__(self, key: Key, row: Document) -> None:
+    def __setitem__(self, key: Key, row: TrustedDocument) -> None:
         super().__setitem__(key, row)
         self.sizes.setdefault(key[0], {})[key[1]] = row.size
 
@@ -55,7 +55,7 @@ class Documents(Rows[Key, Document]):
         if not self.sizes[key[0]]:
             del self.sizes[key[0]]
 
-    def load(self, rows: Iterable[tuple[Key, Document]]) -> None:
+    def load(self, rows: Iterable[tuple[Key, TrustedDocument]]) -> None:
         """See Rows."""
         for key, row in rows:
             self[key] = row
@@ -63,11 +63,15 @@ class Documents(Rows[Key, Document]):
 
     def check_invariants(self) -> None:
         """See Rows."""
-        kept = {(tenant, id): size for tenant, sizes in self.sizes.items() for id, size in sizes.items()}
-        assert kept == {key: row.size for key, row in self.items()}
+        indexed_sizes = {
+            (tenant, id): size for tenant, sizes in self.sizes.items() for id, size in sizes.items()
+        }
+        assert indexed_sizes == {key: row.size for key, row in self.items()}
 
 
-DOCUMENTS: Final = Table("documents", "tenant TEXT, id TEXT, row BLOB", Documents, home="tenant", is_big=True)
+DOCUMENTS: Final = Table(
+    "documents", "tenant TEXT, id TEXT, row BLOB", TrustedDocumentRows, home="tenant", is_big=True
+)
 
 
 def id_of(text: str) -> str:
@@ -84,24 +88,29 @@ class PutDocument(Command, frozen=True, tag=355):
     name: str
     by: str
 
-    def apply(self, at: Moment) -> Document:
-        rows, key = DOCUMENTS.of(at.state), (self.tenant, id_of(self.text))
+    def apply(self, context: ApplyContext) -> TrustedDocument:
+        rows, key = DOCUMENTS.of(context.state), (self.tenant, id_of(self.text))
         if (known := rows.get(key)) is not None:
-            rows[key] = Document(known.text, self.name or known.name, known.created_at, known.created_by)
+            rows[key] = TrustedDocument(
+                known.text, self.name or known.name, known.created_at, known.created_by
+            )
             return rows[key]
-        made, sizes = Document(self.text, self.name, at.now, self.by), rows.sizes.get(self.tenant, {})
+        document, sizes = (
+            TrustedDocument(self.text, self.name, context.now, self.by),
+            rows.sizes.get(self.tenant, {}),
+        )
         advice = "delete some by `thaiyyal-node access documents delete`"
         if len(sizes) >= documents_max:
             text = f"there are {len(sizes)} trusted documents (limit: documents_max); {advice}"
             raise Refusal("overloaded", text, limit="documents_max")
-        if (size := sum(sizes.values()) + made.size) > documents_bytes_max:
+        if (size := sum(sizes.values()) + document.size) > documents_bytes_max:
             text = f"the trusted documents would have {size} bytes (limit: documents_bytes_max); {advice}"
             raise Refusal("overloaded", text, limit="documents_bytes_max")
-        rows[key] = made
-        return made
+        rows[key] = document
+        return document
 
-    def told(self) -> Told:
-        return Told("putDocument", id_of(self.text))
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putDocument", id_of(self.text))
 
 
 class DeleteDocument(Command, frozen=True, tag=356):
@@ -111,14 +120,14 @@ class DeleteDocument(Command, frozen=True, tag=356):
     tenant: str
     id: str
 
-    def apply(self, at: Moment) -> None:
-        if DOCUMENTS.of(at.state).drop((self.tenant, self.id)) is None:
-            raise Refusal("not_found", unknown(self.id))
+    def apply(self, context: ApplyContext) -> None:
+        if DOCUMENTS.of(context.state).drop((self.tenant, self.id)) is None:
+            raise Refusal("not_found", unknown_document_message(self.id))
 
-    def told(self) -> Told:
-        return Told("deleteDocument", self.id)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteDocument", self.id)
 
 
-def unknown(id: str) -> str:
+def unknown_document_message(id: str) -> str:
     """What is said of one that is not there."""
     return f"no trusted document has the id {id[:100]!r}; `thaiyyal-node access documents list` shows them"

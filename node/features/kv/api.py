@@ -10,13 +10,10 @@ from msgspec import Meta, Struct, field, msgpack
 from msgspec import json as msgspec_json
 from msgspec.structs import asdict, replace
 
-from node.api.bodies import AnyValue, ShortText, encoded_value, reader_of
-from node.api.idempotency import idempotency_key_of
-from node.api.marked_bodies import MarkedBody
-from node.api.nearness import is_stale, stale_lines
+from node.api.change_requests.body_classification import BodyClassification
 from node.api.openapi.schema import (
-    ADDITIONS,
     ANY,
+    CREATE_PROBLEMS,
     CURSOR_QUERY,
     LIMIT_QUERY,
     TEXT,
@@ -27,18 +24,28 @@ from node.api.openapi.schema import (
     query,
     ref,
 )
-from node.api.problems import ApiError, invalid_value
-from node.api.render import time_text, value_json
-from node.api.replies import AnyReply, Reply
+from node.api.regions import is_stale_read, stale_read_headers
+from node.api.requests.bodies import AnyValue, ShortText, encode_raw_json, reader_of
+from node.api.requests.idempotency import idempotency_key_of
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.render import time_text, value_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.router import CONSISTENCY_QUERY, Route
 from node.api.server import Call
-from node.cluster.questions import A, Question
+from node.authorization.permissions import Permission
+from node.cluster.rpc.queries import A, Query
 from node.errors import NotLeader
-from node.features.kv.marking import ClassNames, Subjects, classes_of, new_row
-from node.features.kv.questions import DeleteKv, GetKv, KvView, ListKv, PutKv, PutMarkedKv
-from node.rights.permissions import Permission
-from node.values.marking import is_mask
-from workflow.messages import BUILT_IN_CLASSES
+from node.features.kv.classification import ClassNames, SubjectNames, classes_of, new_key_row
+from node.features.kv.queries import (
+    DeleteKvMutation,
+    GetKv,
+    KvView,
+    ListKv,
+    PutClassifiedKvMutation,
+    PutKvMutation,
+)
+from node.language.messages import BUILT_IN_CLASSES
+from node.values.classified_inputs import is_mask
 
 TAG: Final = "values"
 TAG_ABOUT: Final = "Small values under names: flags, cursors, locks"
@@ -55,7 +62,7 @@ class KvBody(Struct, frozen=True, forbid_unknown_fields=True):
     if_revision: Annotated[int, Meta(ge=0, le=revision_max)] | None = None
     key: ShortText | None = None
     classes: ClassNames = field(default=None, name="class")
-    subject: Subjects = None
+    subject: SubjectNames = None
 
 
 _IF_REVISION: Final = query(
@@ -79,12 +86,12 @@ async def get_value(call: Call) -> AnyReply:
     return Reply(_json(view) + b"\n", headers=age)
 
 
-async def _read(call: Call, question: Question[A]) -> tuple[A, bytes]:
+async def _read(call: Call, leader_query: Query[A]) -> tuple[A, bytes]:
     """The answer, and the headers that say how old it is where the caller has said `stale`."""
-    if is_stale(call.query()):
+    if is_stale_read(call.query()):
         with contextlib.suppress(NotLeader):  # what is marked opens only once the leader has recorded that
-            return await call.ask(question, stale=True), stale_lines(call, stale=True)
-    return await call.ask(question), b""
+            return await call.call_leader(leader_query, stale=True), stale_read_headers(call, stale=True)
+    return await call.call_leader(leader_query), b""
 
 
 @Route(
@@ -103,7 +110,7 @@ async def _read(call: Call, question: Question[A]) -> tuple[A, bytes]:
 async def list_values(call: Call) -> AnyReply:
     """Small values that are kept under names, in the order of their keys."""
     query = call.query()
-    limit = query.whole("limit", 100)
+    limit = query.integer("limit", 100)
     page, age = await _read(
         call, ListKv(call.caller.tenant, query.get("prefix", ""), limit, query.get("cursor"))
     )
@@ -112,21 +119,23 @@ async def list_values(call: Call) -> AnyReply:
 
 
 async def _value_before(call: Call) -> object:
-    found = await call.ask(GetKv(call.caller.tenant, call.parameters["key"]))
+    found = await call.call_leader(GetKv(call.caller.tenant, call.parameters["key"]))
     return {"value": msgspec_json.decode(value_json(found.value))}
 
 
-async def _marked(call: Call, body: bytes) -> MarkedBody:
+async def _classify_body(call: Call, body: bytes) -> BodyClassification:
     try:
         fields = reader_of(KvBody).decode(body)
     except ApiError:
         if b'"class"' in body or b'"subject"' in body:  # it would be kept as it is
             raise
-        return MarkedBody()
+        return BodyClassification()
     if not (classes := classes_of(fields.classes, fields.subject)):
-        return MarkedBody()
-    row, _ = await new_row(call, classes, fields.subject)
-    return MarkedBody({("value",): classes, ("subject",): classes if row.subjects else ()}, row.subjects)
+        return BodyClassification()
+    row, _ = await new_key_row(call, classes, fields.subject)
+    return BodyClassification(
+        {("value",): classes, ("subject",): classes if row.subjects else ()}, row.subjects
+    )
 
 
 @Route(
@@ -135,10 +144,10 @@ async def _marked(call: Call, body: bytes) -> MarkedBody:
     Permission.OPERATE,
     {200: "Value"},
     body=KvBody,
-    problems=ADDITIONS,
+    problems=CREATE_PROBLEMS,
     row="kv key",
     before=_value_before,
-    marked=_marked,
+    classify_body=_classify_body,
 )
 async def put_value(call: Call) -> AnyReply:
     """Keep a value of up to 32 KiB; with `if_revision` only in place of the one that was read."""
@@ -146,31 +155,35 @@ async def put_value(call: Call) -> AnyReply:
     value = bytes(fields.value)
     if not call.parameters["key"]:
         raise ApiError("invalid_value", "a key has at least one character")
-    put = PutKv(
+    put = PutKvMutation(
         call.caller.tenant,
         call.parameters["key"],
-        encoded_value(value, "value"),
+        encode_raw_json(value, "value"),
         fields.if_revision,
-        _operation(call, fields.key, value, fields.if_revision),
+        _operation_id(call, fields.key, value, fields.if_revision),
     )
     is_plain = fields.classes is None and fields.subject in (None, [])
-    return Reply(_json(await (call.ask(put) if is_plain else _put_marked(call, put, fields))) + b"\n")
+    return Reply(
+        _json(await (call.call_leader(put) if is_plain else _put_classified(call, put, fields))) + b"\n"
+    )
 
 
-async def _put_marked(call: Call, put: PutKv, fields: KvBody) -> KvView:
+async def _put_classified(call: Call, put: PutKvMutation, fields: KvBody) -> KvView:
     classes = classes_of(fields.classes, fields.subject)
     if is_mask(put.value, (*classes, *BUILT_IN_CLASSES)):
         raise invalid_value("value", "is the mask of a value: give the value itself")
-    marked = PutMarkedKv(**asdict(put), says_subjects=fields.subject is not None)
+    classified = PutClassifiedKvMutation(**asdict(put), says_subjects=fields.subject is not None)
     if not classes:
-        return await call.ask(put if call.node.level() < PutMarkedKv.feature_level else marked)
-    row, sealer = await new_row(call, classes, fields.subject)
+        return await call.call_leader(
+            put if call.node.level() < PutClassifiedKvMutation.feature_level else classified
+        )
+    row, encryptor = await new_key_row(call, classes, fields.subject)
     # Made without a key, it would tell whoever tries values which one it is.
-    operation = put.operation and sealer.mark("kv", repr((put.operation, classes, row.subjects)))
-    kept = await call.ask(
-        replace(marked, value=sealer.seal(put.value), operation=operation, row=msgpack.encode(row))
+    operation = put.operation and encryptor.hash_text("kv", repr((put.operation, classes, row.subjects)))
+    stored = await call.call_leader(
+        replace(classified, value=encryptor.encrypt(put.value), operation=operation, row=msgpack.encode(row))
     )
-    return kept if call.caller.wants_masks or call.caller.carries else replace(kept, value=put.value)
+    return stored if call.caller.wants_masks or call.caller.carries else replace(stored, value=put.value)
 
 
 @Route(
@@ -186,25 +199,25 @@ async def _put_marked(call: Call, put: PutKv, fields: KvBody) -> KvView:
 async def delete_value(call: Call) -> AnyReply:
     """Forget one."""
     query = call.query()
-    revision = query.whole("if_revision", -1)
-    await call.ask(
-        DeleteKv(
+    revision = query.integer("if_revision", -1)
+    await call.call_leader(
+        DeleteKvMutation(
             call.caller.tenant,
             call.parameters["key"],
             None if revision < 0 else revision,
-            _operation(call, None, b"", revision),
+            _operation_id(call, None, b"", revision),
         )
     )
     return Reply(b"", status=204, content_type="")
 
 
-def _operation(call: Call, key: str | None, value: bytes, revision: int | None) -> str:
+def _operation_id(call: Call, key: str | None, value: bytes, revision: int | None) -> str:
     """What tells a repetition: the client's key, and all that the request says. "" without a key."""
     key = idempotency_key_of(call, key)
     if key is None:
         return ""
-    said = repr((call.request.method, call.parameters["key"], value, revision)).encode()
-    return f"{key}/{sha256(said).hexdigest()[:32]}"
+    content = repr((call.request.method, call.parameters["key"], value, revision)).encode()
+    return f"{key}/{sha256(content).hexdigest()[:32]}"
 
 
 def _json(view: KvView) -> bytes:

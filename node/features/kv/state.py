@@ -16,16 +16,16 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.key_rows import KeyRow
-from node.coordinator.state.moment import Moment
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from node.values.marked import classes_text, lock_of
-from workflow.messages import NewKey
+from node.language.messages import NewDataKey
+from node.values.classified_format import encode_classes, key_scope_of
 
-MARKS_LEVEL: Final = 8
+CLASSIFICATION_LEVEL: Final = 8
 KvName = tuple[str, str]  # (tenant, key)
 
 
@@ -37,14 +37,14 @@ class KvEntry(Struct, array_like=True, frozen=True, gc=False):
     changed_at: float
 
 
-class KvDone(Struct, array_like=True, frozen=True, gc=False):
+class KvOperation(Struct, array_like=True, frozen=True, gc=False):
     """A change of late, under its revision: what it is answered if it is asked for again."""
 
     operation: str
     at: float
 
 
-class Values(Rows[KvName, KvEntry]):
+class KvTable(Rows[KvName, KvEntry]):
     """Every value; keys in order, and how much a tenant has."""
 
     __slots__ = ("_order", "_sizes")
@@ -110,7 +110,7 @@ class Values(Rows[KvName, KvEntry]):
         assert len({entry.revision for entry in self.values()}) == len(self)
 
 
-class Changes(Rows[int, KvDone]):
+class KvOperationLog(Rows[int, KvOperation]):
     """Changes by revision, the last so many."""
 
     __slots__ = ("_revisions",)
@@ -124,14 +124,14 @@ class Changes(Rows[int, KvDone]):
         """Of the last change; 0: there was none."""
         return next(reversed(self), 0)
 
-    def earlier(self, operation: str) -> int | None:
+    def revision_of(self, operation: str) -> int | None:
         """The revision that this operation has made; None: it was not carried out, or long ago."""
         return self._revisions.get(operation)
 
     def add(self, operation: str, now: float, kept_max: int) -> int:
         """The revision of a new change."""
         revision = self.revision + 1
-        self[revision] = KvDone(operation, now)
+        self[revision] = KvOperation(operation, now)
         self._revisions[operation] = revision
         if len(self) > kept_max:
             oldest = next(iter(self))
@@ -139,21 +139,21 @@ class Changes(Rows[int, KvDone]):
             del self[oldest]
         return revision
 
-    def load(self, rows: Iterable[tuple[int, KvDone]]) -> None:
+    def load(self, rows: Iterable[tuple[int, KvOperation]]) -> None:
         """See Rows."""
         super().load(rows)
         self._revisions = {done.operation: revision for revision, done in self.items()}
 
 
-VALUES: Final = Table("kv", "tenant TEXT, key TEXT, row BLOB", Values, home="tenant")
-CHANGES: Final = Table("kv_done", "revision INTEGER, operation TEXT, at REAL", Changes, home="cluster")
+VALUES: Final = Table("kv", "tenant TEXT, key TEXT, row BLOB", KvTable, home="tenant")
+CHANGES: Final = Table("kv_done", "revision INTEGER, operation TEXT, at REAL", KvOperationLog, home="cluster")
 
 
-class KvMarks(Struct, array_like=True, frozen=True):
+class KvClassification(Struct, array_like=True, frozen=True):
     """Of a value that says its class, from MARKS_LEVEL on. It is sealed under `row`, which belongs to its key and lives
     as long as the value; None: it has no class. `says_subjects`: if it has none, that is on purpose."""
 
-    row: NewKey | None
+    row: NewDataKey | None
     says_subjects: bool
 
 
@@ -165,11 +165,11 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
     value: bytes
     if_revision: int | None
     operation: str
-    marks: KvMarks | None = None
+    marks: KvClassification | None = None
 
-    def apply(self, at: Moment) -> KvEntry:
-        values, changes, limits = VALUES.of(at.state), CHANGES.of(at.state), at.state.limits.kv
-        earlier = changes.earlier(self.operation)
+    def apply(self, context: ApplyContext) -> KvEntry:
+        values, changes, limits = VALUES.of(context.state), CHANGES.of(context.state), context.state.limits.kv
+        earlier = changes.revision_of(self.operation)
         if earlier is not None:
             return KvEntry(self.value, earlier, changes[earlier].at)
         name = self.tenant, self.key
@@ -188,19 +188,19 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
         if size > limits.bytes_per_tenant_max:
             text = f"all values would have {size} bytes; delete some"
             raise Refusal("overloaded", text, limit="bytes_per_tenant_max")
-        before = _row_to_forget(at.state, self.key, known)
-        self._mark(at, at.state.key_rows.get(before) if before else None)
+        before = _row_to_forget(context.state, self.key, known)
+        self._apply_classification(context, context.state.key_rows.get(before) if before else None)
         if before:
-            at.state.key_rows.forget(before)
+            context.state.key_rows.forget(before)
         entry = values[name] = KvEntry(
-            self.value, changes.add(self.operation, at.now, limits.operations_kept), at.now
+            self.value, changes.add(self.operation, context.now, limits.operations_kept), context.now
         )
         return entry
 
-    def told(self) -> Told:
-        return Told("putValue", self.key)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putValue", self.key)
 
-    def _mark(self, at: Moment, before: KeyRow | None) -> None:
+    def _apply_classification(self, context: ApplyContext, before: KeyRow | None) -> None:
         """Nothing refuses it after this. `before`: of the value that it takes the place of."""
         if self.marks is None and before is not None and before.classes:
             raise Refusal(
@@ -216,10 +216,10 @@ class PutKv(Command, frozen=True, tag=90, omit_defaults=True):
                 f"{self.key!r} is about somebody, and no erasure would find the new value: give its `subject` "
                 "again, or an empty list of them",
             )
-        if at.state.key_rows.get(new.id) is not None:
+        if context.state.key_rows.get(new.id) is not None:
             raise Refusal("conflict", f"this value was kept under {self.key!r} already")
-        row = KeyRow(self.tenant, classes_text(new.classes), new.seed, new.subjects, users=1, kept=self.key)
-        at.state.key_rows.add(new.id, row)
+        row = KeyRow(self.tenant, encode_classes(new.classes), new.seed, new.subjects, users=1, kept=self.key)
+        context.state.key_rows.add(new.id, row)
 
 
 class DeleteKv(Command, frozen=True, tag=91):
@@ -230,21 +230,21 @@ class DeleteKv(Command, frozen=True, tag=91):
     if_revision: int | None
     operation: str
 
-    def apply(self, at: Moment) -> None:
-        values, changes = VALUES.of(at.state), CHANGES.of(at.state)
-        if changes.earlier(self.operation) is not None:
+    def apply(self, context: ApplyContext) -> None:
+        values, changes = VALUES.of(context.state), CHANGES.of(context.state)
+        if changes.revision_of(self.operation) is not None:
             return
         known = values.get((self.tenant, self.key))
         if known is None:
             raise Refusal("not_found", f"there is no value under {self.key!r}")
         _check_revision(self.key, known, self.if_revision)
-        if row := _row_to_forget(at.state, self.key, known):
-            at.state.key_rows.forget(row)
-        changes.add(self.operation, at.now, at.state.limits.kv.operations_kept)
+        if row := _row_to_forget(context.state, self.key, known):
+            context.state.key_rows.forget(row)
+        changes.add(self.operation, context.now, context.state.limits.kv.operations_kept)
         del values[self.tenant, self.key]
 
-    def told(self) -> Told:
-        return Told("deleteValue", self.key)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteValue", self.key)
 
 
 _ENTRY_BYTES: Final = (
@@ -258,21 +258,21 @@ def _size(key: str, value: bytes) -> int:
 
 def _row_to_forget(state: State, key: str, known: KvEntry | None) -> bytes:
     """The id of the row of keys of a value that is about to go; b"": it has none. Raises Refusal."""
-    lock = lock_of(known.value) if known is not None else None
-    row = state.key_rows.get(lock.row) if lock is not None else None
-    if lock is None or row is None or row.kept != key:
+    key_scope = key_scope_of(known.value) if known is not None else None
+    row = state.key_rows.get(key_scope.row) if key_scope is not None else None
+    if key_scope is None or row is None or row.kept != key:
         return b""
-    if state.holds.of_row(lock.row, row):
+    if state.holds.of_row(key_scope.row, row):
         raise Refusal(
             "conflict", f"{key!r} is held, and stays as it is until the hold ends: take another key"
         )
-    return lock.row
+    return key_scope.row
 
 
 def _check_revision(key: str, known: KvEntry | None, if_revision: int | None) -> None:
     revision = known.revision if known is not None else 0
     if if_revision is None or if_revision == revision:
         return
-    there = f"has revision {revision}" if revision else "is not there"
-    wanted = f"revision {if_revision}" if if_revision else "no value"
-    raise Refusal("conflict", f"{key!r} {there}, and {wanted} was expected: read it, and decide again")
+    actual = f"has revision {revision}" if revision else "is not there"
+    expected = f"revision {if_revision}" if if_revision else "no value"
+    raise Refusal("conflict", f"{key!r} {actual}, and {expected} was expected: read it, and decide again")

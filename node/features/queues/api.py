@@ -13,39 +13,39 @@ from typing import Any, Final
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from node.api.bodies import Because, By, OperationBody
 from node.api.openapi.schema import (
-    CHANGES,
     CLAIMED_BY,
     COUNT,
     TAGS,
     TEXT,
     TIME_OR_NULL,
+    UPDATE_PROBLEMS,
     Json,
     object_of,
     query,
 )
-from node.api.problems import ApiError
-from node.api.render import time_or_null
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.requests.bodies import ClaimedBy, OperationBody, ReasonText
+from node.api.responses.problems import ApiError
+from node.api.responses.render import time_or_null
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
+from node.authorization.permissions import Permission
 from node.coordinator.operations import BreakerView, ForcedState, QueueDemand, QueueView
 from node.errors import Problem
-from node.features.queues.questions import (
-    ForceBreaker,
-    GetDemand,
-    GetWork,
+from node.features.queues.queries import (
+    ForceBreakerState,
+    GetPoolDemand,
+    GetQueueDemand,
     ListBreakers,
     ListQueues,
-    PauseQueue,
+    SetQueuePaused,
 )
-from node.rights.permissions import Permission
-from node.sites import own_labels, site_of
-from node.worker.scaling import Capacity
-from workflow.messages import Size
-from workflow.placing import as_written
-from workflow.resources import amounts_of
+from node.language.messages import ResourceSize
+from node.language.policies.placement import to_policy_fields
+from node.language.policies.resources import amounts_of
+from node.sites import site_of, user_labels
+from node.worker.autoscaling.scaler import ScalingCapacity
 
 TAG: Final = "executions"
 
@@ -56,14 +56,14 @@ class ForceBody(Struct, frozen=True, forbid_unknown_fields=True):
     """`POST /v1/breakers/{id}/force`. `auto`: the breaker decides by itself again."""
 
     state: ForcedState
-    reason: Because = ""
-    by: By = ""
+    reason: ReasonText = ""
+    by: ClaimedBy = ""
 
 
 @Route("GET /v1/queues", "listQueues", Permission.CLUSTER, {200: "Queues"}, problems=(503,))
 async def queues(call: Call) -> AnyReply:
     """Queues with something in them, paused ones, and those that workers name."""
-    return _queues_reply(await call.ask(ListQueues()))
+    return _queues_reply(await call.call_leader(ListQueues()))
 
 
 @Route(
@@ -73,15 +73,17 @@ async def queues(call: Call) -> AnyReply:
     {200: "Queues"},
     body=OperationBody,
     body_optional=True,
-    problems=CHANGES,
-    thing="Queue queue",
+    problems=UPDATE_PROBLEMS,
+    resource="Queue queue",
     row="queues queue",
 )
 async def pause_queue(call: Call) -> AnyReply:
     """Hand out nothing of a queue; what runs goes on."""
     fields = await call.read(OperationBody)
-    name = _queue(call.parameters["queue"])
-    return _queues_reply(await call.ask(PauseQueue(name, True, by=fields.by, reason=fields.reason)))
+    name = _validated_queue_name(call.parameters["queue"])
+    return _queues_reply(
+        await call.call_leader(SetQueuePaused(name, True, by=fields.by, reason=fields.reason))
+    )
 
 
 @Route(
@@ -91,21 +93,23 @@ async def pause_queue(call: Call) -> AnyReply:
     {200: "Queues"},
     body=OperationBody,
     body_optional=True,
-    problems=CHANGES,
-    thing="Queue queue",
+    problems=UPDATE_PROBLEMS,
+    resource="Queue queue",
     row="queues queue",
 )
 async def resume_queue(call: Call) -> AnyReply:
     """Hand out what is in a paused queue again."""
     fields = await call.read(OperationBody)
-    name = _queue(call.parameters["queue"])
-    return _queues_reply(await call.ask(PauseQueue(name, False, by=fields.by, reason=fields.reason)))
+    name = _validated_queue_name(call.parameters["queue"])
+    return _queues_reply(
+        await call.call_leader(SetQueuePaused(name, False, by=fields.by, reason=fields.reason))
+    )
 
 
 @Route("GET /v1/breakers", "listBreakers", Permission.READ, {200: "Breakers"}, problems=(503,))
 async def breakers(call: Call) -> AnyReply:
     """Circuit breakers that are not closed, are forced, or have counted calls lately."""
-    return _breakers_reply(await call.ask(ListBreakers()))
+    return _breakers_reply(await call.call_leader(ListBreakers()))
 
 
 @Route(
@@ -114,19 +118,19 @@ async def breakers(call: Call) -> AnyReply:
     Permission.OPERATE,
     {200: "Breakers"},
     body=ForceBody,
-    problems=CHANGES,
+    problems=UPDATE_PROBLEMS,
     row="breakers breaker",
 )
 async def force_breaker(call: Call) -> AnyReply:
     """Keep a breaker open or closed, until it is auto again."""
     fields = await call.read(ForceBody)
-    views = await call.ask(
-        ForceBreaker(call.parameters["breaker"], fields.state, by=fields.by, reason=fields.reason)
+    views = await call.call_leader(
+        ForceBreakerState(call.parameters["breaker"], fields.state, by=fields.by, reason=fields.reason)
     )
     return _breakers_reply(views)
 
 
-def _queue(name: str) -> str:
+def _validated_queue_name(name: str) -> str:
     """The name of a queue as a client gives it. Raises ApiError."""
     if not 0 < len(name) <= queue_name_chars_max:
         text = f"a queue's name has 1 to {queue_name_chars_max} characters"
@@ -189,14 +193,14 @@ async def autoscale(call: Call) -> AnyReply:
     query = call.query()
     queue = query.get("queue")
     if queue is not None:
-        _queue(queue)
-    slots = query.whole("slots_per_worker", 0)
-    total, *queues = await call.ask(GetDemand(queue))
-    answer = {
+        _validated_queue_name(queue)
+    slots = query.integer("slots_per_worker", 0)
+    total, *queues = await call.call_leader(GetQueueDemand(queue))
+    document = {
         "total": demand_object(total, slots),
         "queues": {view.name: demand_object(view, slots) for view in queues},
     }
-    return Reply(as_json(answer))
+    return Reply(as_json(document))
 
 
 @Route(
@@ -209,32 +213,36 @@ async def autoscale(call: Call) -> AnyReply:
 async def work(call: Call) -> AnyReply:
     """What runs and waits, by what it needs of a node, and what each node has: to choose among kinds of node."""
     call.query()
-    found = await call.ask(GetWork())
+    found = await call.call_leader(GetPoolDemand())
     needs = [
-        asdict(need) | {"size": _amounts(need.size), "load": round(need.load, 3)} | as_written(need.labels)
+        asdict(need)
+        | {"size": _amounts(need.size), "load": round(need.load, 3)}
+        | to_policy_fields(need.labels)
         for need in found.needs
     ]
     nodes = [
-        asdict(room) | {"offer": _amounts(room.offer), "held": _amounts(room.held)} | _where(room.labels)
-        for room in found.rooms
+        asdict(capacity)
+        | {"offer": _amounts(capacity.offer), "held": _amounts(capacity.held)}
+        | _labels_and_region(capacity.labels)
+        for capacity in found.capacities
     ]
     return Reply(as_json({"needs": needs, "nodes": nodes}))
 
 
-def _where(labels: Mapping[str, str]) -> dict[str, Any]:
+def _labels_and_region(labels: Mapping[str, str]) -> dict[str, Any]:
     region = site_of(labels).region
-    return {"labels": own_labels(labels)} | ({"region": region} if region else {})
+    return {"labels": user_labels(labels)} | ({"region": region} if region else {})
 
 
-def _amounts(size: Size | None) -> dict[str, int] | None:
+def _amounts(size: ResourceSize | None) -> dict[str, int] | None:
     return None if size is None else amounts_of(size)
 
 
 def demand_object(view: QueueDemand, slots_per_worker: int) -> dict[str, Any]:
     """As JSON. `slots_per_worker`: of a worker to come; 0: as many as those have that are there."""
-    each = slots_per_worker or (view.slots - view.slots_voters) / max(view.workers, 1) or 1.0
+    worker_slots = slots_per_worker or (view.slots - view.slots_voters) / max(view.workers, 1) or 1.0
     return {
-        "workers_desired": Capacity(each, view.slots_voters).number_for(view.load),
+        "workers_desired": ScalingCapacity(worker_slots, view.slots_voters).number_for(view.load),
         "workers": view.workers,
         "backlog": view.backlog,
         "oldest_age_s": round(view.oldest_age_s, 3),
@@ -277,7 +285,7 @@ _AMOUNTS = {
     "additionalProperties": COUNT,
     "description": "`cpu` in thousandths of a processor, `memory` in bytes, and what is counted.",
 }
-_NEED = object_of(
+_POOL_DEMAND = object_of(
     {
         "queue": TEXT,
         "labels": TAGS,
@@ -294,7 +302,7 @@ _NEED = object_of(
     },
     optional=("region",),
 )
-_ROOM = object_of(
+_NODE_CAPACITY = object_of(
     {
         "id": TEXT,
         "labels": TAGS,
@@ -311,7 +319,10 @@ _ROOM = object_of(
 
 SCHEMAS: Final[dict[str, Json]] = {
     "AutoscaleWork": object_of(
-        {"needs": {"type": "array", "items": _NEED}, "nodes": {"type": "array", "items": _ROOM}}
+        {
+            "needs": {"type": "array", "items": _POOL_DEMAND},
+            "nodes": {"type": "array", "items": _NODE_CAPACITY},
+        }
     ),
     "Queues": object_of(
         {

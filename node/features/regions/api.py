@@ -9,22 +9,22 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from node.api.idempotency import key_of_call
-from node.api.openapi.schema import CHANGES
-from node.api.problems import ApiError
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.openapi.schema import UPDATE_PROBLEMS
+from node.api.requests.idempotency import call_fingerprint
+from node.api.responses.problems import ApiError
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.state.levels import REGIONS_LEVEL
-from node.coordinator.state.regions import drill_s_max, drill_s_min
+from node.authorization.permissions import Permission
+from node.coordinator.state.cluster.regions import drill_s_max, drill_s_min
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import NotFound, Problem
-from node.features.regions import questions as q
-from node.features.regions.background import Drilling
+from node.features.regions import queries as q
+from node.features.regions.background import RegionService
 from node.features.regions.overview.render import SCHEMAS as SCHEMAS
 from node.features.regions.overview.render import drain_object, drill_object, regions_object
-from node.rights.permissions import Permission
-from workflow.regions import checked_region
+from node.language.policies.regions import checked_region
 
 TAG: Final = "regions"
 TAG_ABOUT: Final = "Where the nodes stand, drains and drills"
@@ -43,7 +43,12 @@ class DrillBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @Route(
-    "GET /v1/regions", "getRegions", Permission.CLUSTER, {200: "Regions"}, problems=(400, 503), is_near=True
+    "GET /v1/regions",
+    "getRegions",
+    Permission.CLUSTER,
+    {200: "Regions"},
+    problems=(400, 503),
+    is_region_local=True,
 )
 async def view(call: Call) -> AnyReply:
     """The regions: nodes, voters, round trips, whether the loss of any is survived, drains and drills.
@@ -51,9 +56,9 @@ async def view(call: Call) -> AnyReply:
     When no leader answers within three seconds, it is what the node that was asked sees.
     """
     call.query()
-    sight = call.node.part(Drilling).sight
-    document = regions_object(*await sight.look(call.node.admin))
-    here = {"answered_by": sight.node_id, "answered_in": sight.region, "time": time_text(time.time())}
+    collector = call.node.service(RegionService).collector
+    document = regions_object(*await collector.collect(call.node.admin))
+    here = {"answered_by": collector.node_id, "answered_in": collector.region, "time": time_text(time.time())}
     return Reply(as_json(document | here))
 
 
@@ -64,14 +69,14 @@ async def view(call: Call) -> AnyReply:
     {202: "RegionDrain"},
     body=RegionDrainBody,
     body_optional=True,
-    problems=CHANGES,
+    problems=UPDATE_PROBLEMS,
     row="regions name",
 )
 async def drain(call: Call) -> AnyReply:
     """Move the leader out of a region and give its nodes no new tasks, or take that back; 409 for the last region."""
     fields = await call.read(RegionDrainBody)
-    with _advised():
-        view = await call.ask(q.DrainRegion(_region(call), fields.on))
+    with _with_region_advice():
+        view = await call.call_leader(q.DrainRegionMutation(_region(call), fields.on))
     return Reply(as_json(drain_object(view)), status=202)
 
 
@@ -81,7 +86,7 @@ async def drain(call: Call) -> AnyReply:
     Permission.CLUSTER_ADMIN,
     {202: "Drill"},
     body=DrillBody,
-    problems=CHANGES,
+    problems=UPDATE_PROBLEMS,
     row="regions name",
 )
 async def drill(call: Call) -> AnyReply:
@@ -90,8 +95,10 @@ async def drill(call: Call) -> AnyReply:
     The answer comes while it is being prepared; `drills` of the regions has its phases and its report.
     """
     fields = await call.read(DrillBody)
-    with _advised():
-        view = await call.ask(q.BeginDrill(_region(call), fields.for_s, key_of_call(call, fields)))
+    with _with_region_advice():
+        view = await call.call_leader(
+            q.StartDrillMutation(_region(call), fields.for_s, call_fingerprint(call, fields))
+        )
     return Reply(as_json(drill_object(view)), status=202)
 
 
@@ -105,8 +112,8 @@ async def drill(call: Call) -> AnyReply:
 )
 async def end_drill(call: Call) -> AnyReply:
     """End the drill of a region before its time; a node of another region has to be asked."""
-    with _advised():
-        view = await call.ask(q.StopDrill(_region(call)))
+    with _with_region_advice():
+        view = await call.call_leader(q.StopDrillMutation(_region(call)))
     return Reply(as_json(drill_object(view)), status=202)
 
 
@@ -121,7 +128,7 @@ def _region(call: Call) -> str:
 
 
 @contextlib.contextmanager
-def _advised() -> Iterator[None]:
+def _with_region_advice() -> Iterator[None]:
     """What is not found here is no execution and no workflow: say where to look."""
     try:
         yield

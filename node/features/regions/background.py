@@ -5,35 +5,37 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Self
 
-from node.cluster.background import Around, Part
-from node.features.regions.drills.leading import Conductor
-from node.features.regions.drills.silent import Listener
-from node.features.regions.overview.sight import Sight
+from node.cluster.background import BackgroundService, NodeContext
+from node.features.regions.drills.controller import DrillController
+from node.features.regions.drills.participant import DrillParticipant
+from node.features.regions.overview.collector import RegionCollector
 
 
-class Drilling(Part):
+class RegionService(BackgroundService):
     """Of one node."""
 
     @classmethod
-    def of(cls, node: Around) -> Self:
+    def of(cls, node: NodeContext) -> Self:
         """See Part."""
         return cls(node)
 
-    def __init__(self, node: Around) -> None:
-        self.sight = Sight(node)
-        self._silence = node.silence
-        self._listener = Listener(node.silence, node.site.region, lambda: node.watch.term)
-        self._conductor = None if node.coordinator is None else Conductor(node, node.coordinator)
+    def __init__(self, node: NodeContext) -> None:
+        self.collector = RegionCollector(node)
+        self._silence = node.simulated_partition
+        self._participant = DrillParticipant(
+            node.simulated_partition, node.site.region, lambda: node.watch.term
+        )
+        self._controller = None if node.coordinator is None else DrillController(node, node.coordinator)
 
     async def run(self) -> None:
         """See Part."""
-        self._silence.serve(self._listener.hear)
-        await (super().run() if self._conductor is None else self._conductor.run())
+        self._silence.serve(self._participant.handle_message)
+        await (super().run() if self._controller is None else self._controller.run())
 
     async def close(self) -> None:
         """See Part."""
-        self._listener.close()
+        self._participant.close()
 
     def figures(self) -> Mapping[str, Any]:
         """See Part."""
-        return self.sight.figures()
+        return self.collector.figures()

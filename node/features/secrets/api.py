@@ -6,19 +6,19 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from node.api.bodies import ShortText
 from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, TIME, Json, object_of
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.requests.bodies import ShortText
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.cluster.payloads.opening import callers_tenant
-from node.cluster.vault_keeper import SECRET_BYTES_MAX, SecretView, check_secret_name
+from node.authorization.permissions import Permission
+from node.cluster.payloads.value_crypto import callers_tenant
+from node.cluster.vault_manager import SECRET_BYTES_MAX, SecretView, check_secret_name
 from node.errors import Conflict
-from node.features.secrets.places import place_chars_max, place_of
-from node.features.secrets.questions import LinkSecret, UnlinkSecret
-from node.features.secrets.state import LEVEL
-from node.rights.permissions import Permission
+from node.features.secrets.locations import parse_secret_location, place_chars_max
+from node.features.secrets.queries import LinkSecretMutation, UnlinkSecretMutation
+from node.features.secrets.state import FEATURE_LEVEL
 
 TAG: Final = "workflows"
 
@@ -44,7 +44,7 @@ class RotateBody(Struct, frozen=True, forbid_unknown_fields=True):
 @Route("GET /v1/secrets", "listSecrets", Permission.WORKFLOWS, {200: "Secrets"}, problems=(503,))
 async def list_secrets(call: Call) -> AnyReply:
     """Names of the tenant's secrets, and the places of linked ones; their values are never shown."""
-    return await _listed(call)
+    return await _secrets_reply(call)
 
 
 @Route(
@@ -54,7 +54,7 @@ async def list_secrets(call: Call) -> AnyReply:
     {200: "Secrets"},
     body=SecretBody,
     problems=(400, 408, 413, 415, 422, 429, 503, 507),
-    thing="Secret name",
+    resource="Secret name",
     is_secret=True,
     row="secrets name",
     has_secret_body=True,
@@ -63,7 +63,7 @@ async def put(call: Call) -> AnyReply:
     """Keep a secret, or replace it; steps read it by `secrets.NAME`."""
     fields = await call.read(SecretBody)
     await call.node.vault.set_secret(callers_tenant(), call.parameters["name"], fields.value)
-    return await _listed(call)
+    return await _secrets_reply(call)
 
 
 @Route(
@@ -72,13 +72,13 @@ async def put(call: Call) -> AnyReply:
     Permission.WRITE,
     {200: "Secrets"},
     problems=(404, 503),
-    thing="Secret name",
+    resource="Secret name",
     row="secrets name",
 )
 async def delete(call: Call) -> AnyReply:
     """Forget a secret, kept or linked."""
     await call.node.vault.delete_secret(callers_tenant(), call.parameters["name"])
-    return await _listed(call)
+    return await _secrets_reply(call)
 
 
 @Route(
@@ -88,16 +88,16 @@ async def delete(call: Call) -> AnyReply:
     {200: "Secrets"},
     body=LinkBody,
     problems=(400, 408, 409, 413, 415, 422, 429, 503, 507),
-    thing="Secret name",
+    resource="Secret name",
     row="secrets name",
 )
 async def link(call: Call) -> AnyReply:
     """Say where a secret lives, in the place of whatever had this name; nodes fetch it when a step reads it."""
-    name, place = call.parameters["name"], place_of((await call.read(LinkBody)).place)
+    name, place = call.parameters["name"], parse_secret_location((await call.read(LinkBody)).place)
     check_secret_name(name)
     _check_level(call)
-    await call.ask(LinkSecret(callers_tenant(), name, str(place)))
-    return await _listed(call)
+    await call.call_leader(LinkSecretMutation(callers_tenant(), name, str(place)))
+    return await _secrets_reply(call)
 
 
 @Route(
@@ -106,26 +106,26 @@ async def link(call: Call) -> AnyReply:
     Permission.WRITE,
     {200: "Secrets"},
     problems=(404, 409, 503),
-    thing="Secret name",
+    resource="Secret name",
     row="secrets name",
 )
 async def unlink(call: Call) -> AnyReply:
     """Forget a link; the store keeps what it has."""
     _check_level(call)
-    await call.ask(UnlinkSecret(callers_tenant(), call.parameters["name"]))
-    return await _listed(call)
+    await call.call_leader(UnlinkSecretMutation(callers_tenant(), call.parameters["name"]))
+    return await _secrets_reply(call)
 
 
 def _check_level(call: Call) -> None:
     """A worker has no replica to look into, and an earlier leader could not read what it is asked. Raises Conflict."""
-    if 1 < call.node.level() < LEVEL:  # 1: no leader has told it yet
+    if 1 < call.node.level() < FEATURE_LEVEL:  # 1: no leader has told it yet
         raise Conflict(
-            f"links to stores need feature level {LEVEL} of the cluster: upgrade all its members first "
+            f"links to stores need feature level {FEATURE_LEVEL} of the cluster: upgrade all its members first "
             "(`thaiyyal-node members` shows their versions)"
         )
 
 
-async def _listed(call: Call) -> Reply:
+async def _secrets_reply(call: Call) -> Reply:
     secrets = await call.node.vault.list_secrets(callers_tenant())
     return Reply(as_json({"secrets": [_object_of(secret) for secret in secrets]}))
 
@@ -141,7 +141,7 @@ async def _listed(call: Call) -> Reply:
 )
 async def encryption(call: Call) -> AnyReply:
     """Master keys by id, and how much is sealed under each."""
-    return await _keys(call, 0)
+    return await _encryption_reply(call, 0)
 
 
 @Route(
@@ -154,7 +154,7 @@ async def encryption(call: Call) -> AnyReply:
 )
 async def rewrap(call: Call) -> AnyReply:
     """Seal data keys and secrets anew under the current master key; broken off, it goes on when it is asked again."""
-    return await _keys(call, await call.node.vault.rewrap())
+    return await _encryption_reply(call, await call.node.vault.rewrap())
 
 
 @Route(
@@ -171,7 +171,7 @@ async def new_data_key(call: Call) -> AnyReply:
     """Give a tenant a new data key, for the values from here on."""
     fields = await call.read(RotateBody)
     await call.node.vault.new_data_key(fields.tenant or callers_tenant())
-    return await _keys(call, 0)
+    return await _encryption_reply(call, 0)
 
 
 @Route(
@@ -185,12 +185,12 @@ async def new_data_key(call: Call) -> AnyReply:
 async def new_link_key(call: Call) -> AnyReply:
     """Make addresses for signals with a new key; those from before lead nowhere."""
     await call.node.vault.new_link_key()
-    return await _keys(call, 0)
+    return await _encryption_reply(call, 0)
 
 
-async def _keys(call: Call, rewrapped: int) -> Reply:
+async def _encryption_reply(call: Call, rewrapped: int) -> Reply:
     found = await call.node.vault.overview()
-    answer: dict[str, Any] = {
+    response: dict[str, Any] = {
         "encrypt_payloads": found.encrypts,
         "master_key": found.current or None,
         "master_keys": found.masters,
@@ -198,7 +198,7 @@ async def _keys(call: Call, rewrapped: int) -> Reply:
         "tenants": found.tenants,
         "rewrapped": rewrapped,
     }
-    return Reply(as_json(answer))
+    return Reply(as_json(response))
 
 
 def _object_of(secret: SecretView) -> dict[str, Any]:

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from node.errors import ThaiyyalError
-from node.features.secrets.places import Place
-from node.features.secrets.store import StoreAway
+from node.features.secrets.locations import SecretLocation
+from node.features.secrets.store import StoreOutage
 
 log = logging.getLogger("thaiyyal.secrets")
 
@@ -28,57 +28,61 @@ _Key = tuple[str, ...]  # (store,) or (store, tenant, path)
 class _Outage:
     text: str
     pause_s: float = PAUSE_S
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    probe_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
-class Outages:
+class StoreOutageTracker:
     """Of one node."""
 
     def __init__(self) -> None:
         self._known: dict[_Key, _Outage] = {}
 
-    def text(self, tenant: str, place: Place) -> str:
+    def reason(self, tenant: str, location: SecretLocation) -> str:
         """What was wrong at the last try, such as "is sealed"; "": nothing."""
-        outage = self._of(tenant, place)
+        outage = self._find(tenant, location)
         return "" if outage is None else outage.text
 
-    async def patiently(
-        self, tenant: str, place: Place, read: Callable[[], Awaitable[T]], is_wanted: Callable[[], bool]
+    async def read_with_retry(
+        self,
+        tenant: str,
+        location: SecretLocation,
+        read: Callable[[], Awaitable[T]],
+        is_wanted: Callable[[], bool],
     ) -> T | None:
         """What `read` gives when it raises StoreAway no more. None: it is not wanted any more."""
         while is_wanted():
-            outage = self._of(tenant, place)
+            outage = self._find(tenant, location)
             try:
                 if outage is None:
-                    return await self._try(tenant, place, read)
-                async with outage.turn:
-                    if self._of(tenant, place) is outage and is_wanted():
+                    return await self._try(tenant, location, read)
+                async with outage.probe_lock:
+                    if self._find(tenant, location) is outage and is_wanted():
                         await asyncio.sleep(outage.pause_s)
                         outage.pause_s = min(outage.pause_s * 2, pause_s_max)
-                        return await self._try(tenant, place, read)
-            except StoreAway:
+                        return await self._try(tenant, location, read)
+            except StoreOutage:
                 continue
         return None
 
-    def _of(self, tenant: str, place: Place) -> _Outage | None:
-        return self._known.get((place.store,)) or self._known.get((place.store, tenant, place.path))
+    def _find(self, tenant: str, location: SecretLocation) -> _Outage | None:
+        return self._known.get((location.store,)) or self._known.get((location.store, tenant, location.path))
 
-    async def _try(self, tenant: str, place: Place, read: Callable[[], Awaitable[T]]) -> T:
-        whole, part = (place.store,), (place.store, tenant, place.path)
+    async def _try(self, tenant: str, location: SecretLocation, read: Callable[[], Awaitable[T]]) -> T:
+        store_key, path_key = (location.store,), (location.store, tenant, location.path)
         try:
             found = await read()
-        except StoreAway as error:
-            self._note(whole if error.is_whole else part, error.text)
+        except StoreOutage as error:
+            self._record(store_key if error.is_whole else path_key, error.text)
             if not error.is_whole:
-                self._end(whole)
+                self._clear(store_key)
             raise
         except ThaiyyalError:
-            self._end(whole, part)
+            self._clear(store_key, path_key)
             raise
-        self._end(whole, part)
+        self._clear(store_key, path_key)
         return found
 
-    def _note(self, key: _Key, text: str) -> None:
+    def _record(self, key: _Key, text: str) -> None:
         if key not in self._known:
             log.warning(
                 "a store of secrets is away; tasks wait for it",
@@ -88,7 +92,7 @@ class Outages:
                 del self._known[next(iter(self._known))]
         self._known.setdefault(key, _Outage(text)).text = text
 
-    def _end(self, *keys: _Key) -> None:
+    def _clear(self, *keys: _Key) -> None:
         for key in keys:
             if self._known.pop(key, None) is not None:
                 log.info("a store of secrets is back", extra={"event": "secrets.store_back", "store": key[0]})

@@ -11,17 +11,17 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from node.cluster.vault_keeper import SECRET_BYTES_MAX
+from node.authorization.step_evaluator import StepPrincipal
+from node.cluster.vault_manager import SECRET_BYTES_MAX
 from node.errors import ThaiyyalError, Unavailable
-from node.features.secrets.places import ALL_FIELDS
-from node.rights.steps import StepName
-from node.worker.messages import NOT_IN_TIME
+from node.features.secrets.locations import ALL_FIELDS
+from node.worker.messages import SECRET_NOT_READY
 
 T = TypeVar("T")
 
 fields_max: Final = 256
 """Of one secret, at all depths: results are searched for each."""
-words_chars_max: Final = 500
+message_chars_max: Final = 500
 """Of what a store says."""
 
 
@@ -55,10 +55,10 @@ class StoreUnknown(Unavailable):
 class StoreUnavailable(Unavailable):
     """For the only step that cannot wait: one that holds up its runner's event loop meanwhile."""
 
-    code = NOT_IN_TIME
+    code = SECRET_NOT_READY
 
 
-class StoreAway(Exception):
+class StoreOutage(Exception):
     """It may answer later. The text follows the store's name: "is sealed". `is_whole`: for every path."""
 
     def __init__(self, text: str, *, is_whole: bool) -> None:
@@ -67,23 +67,23 @@ class StoreAway(Exception):
         self.is_whole = is_whole
 
 
-class Lease(Protocol):
+class SecretLease(Protocol):
     """A secret that was made for one attempt. Neither method raises."""
 
-    async def keep(self) -> None:
+    async def keep_alive(self) -> None:
         """Until cancelled."""
 
-    async def give_back(self) -> None: ...
+    async def revoke(self) -> None: ...
 
 
-class Fetched(NamedTuple):
+class FetchedSecret(NamedTuple):
     """A text, or an object. Without a lease it is fixed."""
 
     value: Any
-    lease: Lease | None = None
+    lease: SecretLease | None = None
 
 
-class Store(Protocol):
+class SecretStoreReader(Protocol):
     """One that the operator has declared."""
 
     @property
@@ -92,12 +92,12 @@ class Store(Protocol):
     @property
     def wants_token(self) -> bool: ...
 
-    async def read(self, who: StepName, path: str, token: str) -> Fetched:
+    async def read(self, who: StepPrincipal, path: str, token: str) -> FetchedSecret:
         """Ends within the store's time limit. Raises StoreAway, SecretDenied, SecretMissing, SecretUnusable."""
         ...
 
 
-async def in_thread(work: Callable[[], T]) -> T:
+async def run_in_daemon_thread(work: Callable[[], T]) -> T:
     """In a thread of its own: one that hangs holds up neither the loop's executor nor the end of the process."""
     loop = asyncio.get_running_loop()
     done: asyncio.Future[T] = loop.create_future()
@@ -107,19 +107,19 @@ async def in_thread(work: Callable[[], T]) -> T:
             setter(outcome)
 
     def run() -> None:
-        told: tuple[Callable[[Any], None], Any]
+        completion: tuple[Callable[[Any], None], Any]
         try:
-            told = done.set_result, work()
+            completion = done.set_result, work()
         except Exception as error:  # whoever awaits it gets it
-            told = done.set_exception, error
+            completion = done.set_exception, error
         with contextlib.suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(settle, *told)
+            loop.call_soon_threadsafe(settle, *completion)
 
     threading.Thread(target=run, name="secret store", daemon=True).start()
     return await done
 
 
-def text_of(data: bytes, what: str) -> str:
+def decode_secret(data: bytes, what: str) -> str:
     """As editors and shells leave it: neither a byte order mark nor one line break at the end counts."""
     if len(data) > SECRET_BYTES_MAX:
         raise too_large(what)
@@ -137,7 +137,7 @@ def too_large(what: str) -> SecretUnusable:
     return SecretUnusable(f"{what} has more than {SECRET_BYTES_MAX} bytes, which is the limit for a secret")
 
 
-def picked(value: Any, field: str) -> Any:
+def select_field(value: Any, field: str) -> Any:
     """What a link wants of what is at its place, if a step can be given that. Raises SecretMissing, SecretUnusable."""
     if field and isinstance(value, str):
         try:
@@ -146,16 +146,18 @@ def picked(value: Any, field: str) -> Any:
             raise SecretUnusable("it is a text that is no object in JSON, so it has no fields") from None
     if field and field != ALL_FIELDS:
         if value.get(field) is None:
-            raise SecretMissing(f"it has no field {field} (it has {words(', '.join(sorted(value)))})")
+            raise SecretMissing(
+                f"it has no field {field} (it has {sanitize_message(', '.join(sorted(value)))})"
+            )
         value = value[field]
     if value in ("", {}):
         raise SecretMissing("it is empty")
-    left, count, size = [value], 0, 0
-    while left:
-        part = left.pop()
+    pending, count, size = [value], 0, 0
+    while pending:
+        part = pending.pop()
         if isinstance(part, dict | list):
             count += len(part)
-            left += [*part, *part.values()] if isinstance(part, dict) else part
+            pending += [*part, *part.values()] if isinstance(part, dict) else part
         else:
             size += len(str(part).encode("utf-8", "replace"))
         if count > fields_max:
@@ -169,9 +171,9 @@ def picked(value: Any, field: str) -> Any:
     return value
 
 
-def words(said: str, *hidden: str) -> str:
+def sanitize_message(message: str, *hidden: str) -> str:
     """What a store has said, as one short line without these texts."""
     for each in sorted(filter(None, hidden), key=len, reverse=True):
-        said = said.replace(each, "…")
-    line = "".join(char for char in " ".join(said.split()) if char.isprintable())
-    return line if len(line) <= words_chars_max else line[:words_chars_max] + "…"
+        message = message.replace(each, "…")
+    line = "".join(char for char in " ".join(message.split()) if char.isprintable())
+    return line if len(line) <= message_chars_max else line[:message_chars_max] + "…"

@@ -11,38 +11,38 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import (
-    ADDITIONS,
-    CHANGES_WITH_CONTENT,
+    CREATE_PROBLEMS,
     CURSOR_QUERY,
     LIMIT_QUERY,
     TEXT,
+    VALIDATED_UPDATE_PROBLEMS,
     Json,
     query,
 )
-from node.api.problems import invalid_query, invalid_value
-from node.api.receiving import receive
-from node.api.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.requests.uploads import receive_to_file
+from node.api.responses.problems import invalid_query, invalid_value
+from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.api.transfers import Transfers, spooled
-from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.levels import TEMPLATES_LEVEL
+from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
+from node.authorization import evaluator
+from node.authorization.permissions import Permission
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.errors import Conflict, RequestInvalid, TooLarge
 from node.features.templates import render
-from node.features.templates.background import Keeping
-from node.features.templates.publishing.api import PUBLISHING_SCHEMAS, find_secrets, get_drawn_sample
-from node.features.templates.questions import Listed, RemoveCatalogue
-from node.features.templates.state import BUILT_IN
-from node.features.templates.using.api import (
+from node.features.templates.background import TemplateService
+from node.features.templates.instantiation.api import (
     get_workflow_template,
     list_made_workflows,
     try_template,
     update_from_template,
     use_template,
 )
-from node.features.templates.using.openapi import USING_SCHEMAS
-from node.rights import judge
-from node.rights.permissions import Permission
+from node.features.templates.instantiation.openapi import INSTANTIATION_SCHEMAS
+from node.features.templates.publishing.api import PUBLISHING_SCHEMAS, find_secrets, get_drawn_sample
+from node.features.templates.queries import CatalogueListing, RemoveCatalogueMutation
+from node.features.templates.state import BUILT_IN
 
 # Routes, which are looked for here.
 __all__ = [
@@ -57,13 +57,13 @@ __all__ = [
 
 TAG: Final = "templates"
 TAG_ABOUT: Final = "Catalogues of ready workflows"
-SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **USING_SCHEMAS, **PUBLISHING_SCHEMAS}
+SCHEMAS: Final[dict[str, Json]] = {**render.SCHEMAS, **INSTANTIATION_SCHEMAS, **PUBLISHING_SCHEMAS}
 
 part_bytes_max: Final = 32 * 1024 * 1024
 parts_max: Final = 12
 """Together they hold a catalogue that is at all its limits."""
 query_chars_max: Final = 500
-_PART_KEEP_S: Final = 86_400.0  # others may have to agree first
+_PART_RETENTION_S: Final = 86_400.0  # others may have to agree first
 _PAGE: Final = 50
 
 _Parts = Annotated[list[Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]], Meta(max_length=parts_max)]
@@ -106,11 +106,11 @@ class CatalogueRefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
         CURSOR_QUERY,
     ),
     problems=(400, 404, 503),
-    thing="Some",
+    resource="Some",
 )
 async def list_templates(call: Call) -> AnyReply:
     """Search the catalogues: cards, the best first, and how many have each system and tag."""
-    from node.features.templates.browsing import Wanted, page_for
+    from node.features.templates.gallery_pages import TemplateFilter, search_response
 
     given = call.query()
     cursor = given.get("cursor") or "0"
@@ -122,9 +122,9 @@ async def list_templates(call: Call) -> AnyReply:
         frozenset(each.strip().lower() for each in given.get(name, "").split(",")) - {""}
         for name in ("system", "tag")
     )
-    end = int(cursor) + given.whole("limit", _PAGE)
-    wanted = Wanted(given.get("q", ""), systems, tags, given.flag("ready"), int(cursor), end)
-    return Reply(await page_for(call, given.get("catalogue", ""), wanted))
+    end = int(cursor) + given.integer("limit", _PAGE)
+    search_filter = TemplateFilter(given.get("q", ""), systems, tags, given.flag("ready"), int(cursor), end)
+    return Reply(await search_response(call, given.get("catalogue", ""), search_filter))
 
 
 @Route(
@@ -133,14 +133,14 @@ async def list_templates(call: Call) -> AnyReply:
     Permission.WORKFLOWS,
     {200: "Template"},
     problems=(400, 404, 409, 429, 503),
-    thing="Some",
+    resource="Some",
 )
 async def get_template(call: Call) -> AnyReply:
     """A template with its workflow, README, parameters and samples. The catalogue `-` is whichever has it."""
-    from node.features.templates.browsing import whole_for
+    from node.features.templates.gallery_pages import template_response
 
     call.query()
-    return Reply(await whole_for(call, call.parameters["catalogue"], call.parameters["name"]))
+    return Reply(await template_response(call, call.parameters["catalogue"], call.parameters["name"]))
 
 
 @Route(
@@ -149,15 +149,15 @@ async def get_template(call: Call) -> AnyReply:
     Permission.WORKFLOWS,
     {200: "Catalogues"},
     problems=(400, 503),
-    thing="Some",
+    resource="Some",
 )
 async def list_catalogues(call: Call) -> AnyReply:
     """The built-in one, then those of the cluster and of the tenant by name."""
-    from node.features.templates.gallery import listed_for
+    from node.features.templates.gallery import list_added_catalogues
 
     call.query()
-    built_in, _ = await call.node.part(Keeping).heads.built_in()
-    added = [render.catalogue_object(each, time.time()) for each in await listed_for(call)]
+    built_in, _ = await call.node.service(TemplateService).manifests.built_in()
+    added = [render.catalogue_object(each, time.time()) for each in await list_added_catalogues(call)]
     return Reply(as_json({"catalogues": [render.built_in_object(built_in), *added]}))
 
 
@@ -167,12 +167,12 @@ async def list_catalogues(call: Call) -> AnyReply:
     Permission.WORKFLOWS,
     {200: "Catalogue"},
     problems=(400, 404, 503),
-    thing="Some",
+    resource="Some",
 )
 async def get_catalogue(call: Call) -> AnyReply:
     """A catalogue, why templates of it are left out, and its files under `packages/`."""
     call.query()
-    return Reply(as_json(await _whole(call, call.parameters["name"])))
+    return Reply(as_json(await _catalogue_details(call, call.parameters["name"])))
 
 
 @Route(
@@ -182,7 +182,7 @@ async def get_catalogue(call: Call) -> AnyReply:
     {200: ""},
     problems=(400, 404, 429, 503),
     content="application/octet-stream",
-    thing="Some",
+    resource="Some",
 )
 async def get_catalogue_file(call: Call) -> AnyReply:
     """A wheel or a lock that came with a catalogue."""
@@ -192,7 +192,7 @@ async def get_catalogue_file(call: Call) -> AnyReply:
     chunks = await read_package_file(call, call.parameters["name"], call.parameters["file"])
 
     async def parts() -> AsyncGenerator[bytes, None]:
-        with call.server.own(Transfers).downloads.taken():
+        with call.server.singleton(PayloadTransferLimits).downloads.reserve():
             async with aclosing(chunks):
                 first = await anext(chunks)
                 yield b""
@@ -200,9 +200,9 @@ async def get_catalogue_file(call: Call) -> AnyReply:
                 async for chunk in chunks:
                     yield chunk
 
-    begun = parts()
-    await anext(begun)  # what goes wrong before the first chunk is told by a status
-    return StreamReply(begun, content_type="application/octet-stream")
+    stream = parts()
+    await anext(stream)  # what goes wrong before the first chunk is told by a status
+    return StreamReply(stream, content_type="application/octet-stream")
 
 
 @Route(
@@ -211,21 +211,23 @@ async def get_catalogue_file(call: Call) -> AnyReply:
     Permission.WRITE,
     {201: "Catalogue"},
     body=CatalogueBody,
-    problems=ADDITIONS,
-    thing="Tenant",
-    is_of_node=True,
+    problems=CREATE_PROBLEMS,
+    resource="Tenant",
+    is_node_local=True,
 )
 async def add_catalogue(call: Call) -> AnyReply:
     """Fetch a catalogue, check it, and pin its key. One for the whole cluster needs an admin of that."""
-    from node.features.templates.sources import source_of
+    from node.features.templates.sources import parse_catalogue_source
 
     body = await call.read(CatalogueBody)
-    source = source_of(body, call.caller.tenant)
+    source = parse_catalogue_source(body, call.caller.tenant)
     if body.cluster:
-        await call.check(Permission.CLUSTER_ADMIN, judge.CLUSTER)
+        await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
     owner = CLUSTER if body.cluster else call.caller.tenant
-    await _keeping(call).renewing.add(owner, body.name, source, body.folder, by=call.caller.subject)
-    return Reply(as_json(await _whole(call, body.name)), status=201)
+    await _service_for_fetching(call).syncer.add(
+        owner, body.name, source, body.folder, by=call.caller.subject
+    )
+    return Reply(as_json(await _catalogue_details(call, body.name)), status=201)
 
 
 @Route(
@@ -235,14 +237,14 @@ async def add_catalogue(call: Call) -> AnyReply:
     {200: "Catalogue"},
     body=CatalogueRefreshBody,
     body_optional=True,
-    problems=CHANGES_WITH_CONTENT,
-    thing="Tenant",
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource="Tenant",
     row="catalogues name",
-    is_of_node=True,
+    is_node_local=True,
 )
 async def refresh_catalogue(call: Call) -> AnyReply:
     """Read it again, with every file. Where that is refused, the last good state stays in use."""
-    body, listed = await call.read(CatalogueRefreshBody), await _to_change(call)
+    body, listed = await call.read(CatalogueRefreshBody), await _modifiable_catalogue(call)
     source = listed.row.source
     if source.kind == "folder" and not body.folder:
         how = f"`thaiyyal-node catalogues refresh {listed.name} FOLDER` sends it again"
@@ -251,8 +253,8 @@ async def refresh_catalogue(call: Call) -> AnyReply:
         )
     if source.kind != "folder" and body.folder:
         raise invalid_value("folder", f"{listed.name} is fetched from {source.address}: leave the folder out")
-    await _keeping(call).renewing.refresh(listed, body.folder, sender=call.caller.tenant)
-    return Reply(as_json(await _whole(call, listed.name)))
+    await _service_for_fetching(call).syncer.refresh(listed, body.folder, sender=call.caller.tenant)
+    return Reply(as_json(await _catalogue_details(call, listed.name)))
 
 
 @Route(
@@ -261,14 +263,14 @@ async def refresh_catalogue(call: Call) -> AnyReply:
     Permission.WRITE,
     {204: None},
     problems=(400, 404, 409, 429, 503, 507),
-    thing="Tenant",
+    resource="Tenant",
     row="catalogues name",
 )
 async def remove_catalogue(call: Call) -> AnyReply:
     """Forget a catalogue, with its key and its number. Workflows that were made from it stay."""
     call.query()
-    listed = await _to_change(call)
-    await call.ask(RemoveCatalogue(listed.owner, listed.name, listed.row.revision))
+    listed = await _modifiable_catalogue(call)
+    await call.call_leader(RemoveCatalogueMutation(listed.owner, listed.name, listed.row.revision))
     return Reply(b"", status=204, content_type="")
 
 
@@ -278,62 +280,65 @@ async def remove_catalogue(call: Call) -> AnyReply:
     Permission.WRITE,
     {201: "CataloguePart"},
     any_body=True,
-    problems=ADDITIONS,
-    thing="Tenant",
+    problems=CREATE_PROBLEMS,
+    resource="Tenant",
     is_dry_run=True,
-    is_told=True,
+    is_audited=True,
 )
 async def put_catalogue_part(call: Call) -> AnyReply:
     """Store up to 32 MiB of the zip file of a folder for a day, for the field `folder`."""
-    from node.features.templates.stored import kept
+    from node.features.templates.storage import store_file
 
     call.query()
-    payloads = _keeping(call).node.payloads
+    payloads = _service_for_fetching(call).node.payloads
     too_large = TooLarge(
         f"a part has up to {part_bytes_max} bytes (limit: part_bytes_max): cut the file into several"
     )
-    with call.server.own(Transfers).uploads.taken(), spooled(payloads.spool, 1) as [path]:
-        size = await receive(call, path, part_bytes_max, too_large)
+    with (
+        call.server.singleton(PayloadTransferLimits).uploads.reserve(),
+        spool_files(payloads.spool, 1) as [path],
+    ):
+        size = await receive_to_file(call, path, part_bytes_max, too_large)
         if not size:
             raise invalid_value(
                 "body", "it is empty; send the zip file itself: with curl, --data-binary @FILE"
             )
-        payload = await kept(payloads, path, call.caller.tenant, _PART_KEEP_S)
+        payload = await store_file(payloads, path, call.caller.tenant, _PART_RETENTION_S)
     return Reply(as_json({"payload": payload, "bytes": size}), status=201)
 
 
-def _keeping(call: Call) -> Keeping:
+def _service_for_fetching(call: Call) -> TemplateService:
     """Of a node that may fetch. Raises RequestInvalid, Conflict."""
-    part = call.node.part(Keeping)
-    if part.node.coordinator is None:
+    service = call.node.service(TemplateService)
+    if service.node.coordinator is None:
         text = "a worker fetches no catalogues: ask a node that may vote (`thaiyyal-node members` shows them)"
         raise RequestInvalid(text, code="role_forbidden", status=403)
     call.check_level(TEMPLATES_LEVEL, "catalogues")
-    return part
+    return service
 
 
-async def _to_change(call: Call) -> Listed:
+async def _modifiable_catalogue(call: Call) -> CatalogueListing:
     """That of the path. Raises NotFound, Conflict, Forbidden."""
-    from node.features.templates.gallery import listed_for, no_catalogue
+    from node.features.templates.gallery import catalogue_not_found, list_added_catalogues
 
     name = call.parameters["name"]
     if name == BUILT_IN:
         raise Conflict(f"{BUILT_IN} is part of the release, and changes only with that")
-    listed = next((each for each in await listed_for(call) if each.name == name), None)
+    listed = next((each for each in await list_added_catalogues(call) if each.name == name), None)
     if listed is None:
-        raise no_catalogue(name)
+        raise catalogue_not_found(name)
     if listed.owner == CLUSTER:
-        await call.check(Permission.CLUSTER_ADMIN, judge.CLUSTER)
+        await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
     return listed
 
 
-async def _whole(call: Call, name: str) -> dict[str, Any]:
+async def _catalogue_details(call: Call, name: str) -> dict[str, Any]:
     from node.features.templates.gallery import catalogue_for
 
-    opened = await catalogue_for(call, name)
+    catalogue = await catalogue_for(call, name)
     row = (
-        render.catalogue_object(opened.listed, time.time())
-        if opened.listed
-        else render.built_in_object(opened.head)
+        render.catalogue_object(catalogue.listed, time.time())
+        if catalogue.listed
+        else render.built_in_object(catalogue.manifest)
     )
-    return row | render.details_object(opened.head)
+    return row | render.details_object(catalogue.manifest)

@@ -8,50 +8,50 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Self
 
-from node.cluster.background import Around, Part
+from node.cluster.background import BackgroundService, NodeContext
 from node.errors import ThaiyyalError
-from node.features.templates.questions import Listed
+from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import CATALOGUES
 
 if TYPE_CHECKING:
-    from node.features.templates.renewing import Renewing
-    from node.features.templates.stored import Heads
-    from node.features.templates.using.filling import Filling
+    from node.features.templates.catalogue_sync import CatalogueSyncer
+    from node.features.templates.instantiation.job_runner import TemplateJobRunner
+    from node.features.templates.storage import CatalogueManifestCache
 
-LOOK_S: Final = 30.0
+POLL_INTERVAL_S: Final = 30.0
 
 
-class Keeping(Part):
+class TemplateService(BackgroundService):
     """Until somebody asks for a template, it has imported nothing and holds nothing."""
 
     @classmethod
-    def of(cls, node: Around) -> Self:
+    def of(cls, node: NodeContext) -> Self:
         """See Part."""
         return cls(node)
 
-    def __init__(self, node: Around) -> None:
+    def __init__(self, node: NodeContext) -> None:
         self.node = node
 
     @cached_property
-    def heads(self) -> Heads:
+    def manifests(self) -> CatalogueManifestCache:
         """What the gallery reads."""
-        from node.features.templates.stored import Heads
+        from node.features.templates.storage import CatalogueManifestCache
 
-        return Heads(self.node.payloads)
+        return CatalogueManifestCache(self.node.payloads)
 
     @cached_property
-    def renewing(self) -> Renewing:
+    def syncer(self) -> CatalogueSyncer:
         """What fetches."""
-        from node.features.templates.renewing import Renewing
+        from node.features.templates.catalogue_sync import CatalogueSyncer
 
-        return Renewing(self.node)
+        return CatalogueSyncer(self.node)
 
     @cached_property
-    def filling(self) -> Filling:
+    def filling(self) -> TemplateJobRunner:
         """What fills in and merges templates."""
-        from node.features.templates.using.filling import Filling
+        from node.features.templates.instantiation.job_runner import TemplateJobRunner
 
-        return Filling()
+        return TemplateJobRunner()
 
     async def close(self) -> None:
         """See Part."""
@@ -61,23 +61,23 @@ class Keeping(Part):
     async def run(self) -> None:
         """See Part."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
             if "filling" in vars(self):
-                await self.filling.rest()
+                await self.filling.stop_if_idle()
             with suppress(ThaiyyalError):  # the next look, or the next leader, does it
-                while due := self._due():
-                    await self.renewing.look_at(due)
+                while due := self._next_due():
+                    await self.syncer.poll(due)
 
-    def _due(self) -> Listed | None:
+    def _next_due(self) -> CatalogueListing | None:
         leader = self.node.coordinator
         if leader is None or not leader.is_leading:
             return None
-        rows = [Listed(*key, row) for key, row in CATALOGUES.of(leader.state).items()]
-        due = in_turn(rows, leader.cluster_clock.now())
-        return next((each for each in due if not self.renewing.is_busy_for(each.owner)), None)
+        rows = [CatalogueListing(*key, row) for key, row in CATALOGUES.of(leader.state).items()]
+        due = due_for_refresh(rows, leader.cluster_clock.now())
+        return next((each for each in due if not self.syncer.is_busy_for(each.owner)), None)
 
 
-def in_turn(rows: Sequence[Listed], now: float) -> list[Listed]:
+def due_for_refresh(rows: Sequence[CatalogueListing], now: float) -> list[CatalogueListing]:
     """Those whose time has come. Owners take turns, however many slow ones each has; of one, the longest wait first."""
     fetched = sorted(
         (each for each in rows if each.row.source.kind != "folder"), key=lambda each: each.row.checked_at

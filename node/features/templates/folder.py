@@ -7,38 +7,40 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from workflow.templates.index import (
+from node.features.templates.format.index import (
     PACKAGES,
     CatalogueRefused,
-    Sizes,
+    CatalogueSizeCounter,
     bytes_max_of,
     check_paths,
+    file_too_large_error,
     files_max,
-    too_large,
 )
 
 # In a wheel it lies here (pyproject.toml), in a checkout at the top.
-_PLACES: Final = (Path(__file__).parent / "built-in", Path(__file__).parents[3] / "templates")
-_OF_OTHER_PROGRAMS: Final = frozenset({"__pycache__", "Thumbs.db", "desktop.ini"})
-_MARKS: Final = ("template.json", "workflow.json")
+_BUILT_IN_FOLDERS: Final = (Path(__file__).parent / "built-in", Path(__file__).parents[3] / "templates")
+_IGNORED_NAMES: Final = frozenset({"__pycache__", "Thumbs.db", "desktop.ini"})
+_TEMPLATE_FILES: Final = ("template.json", "workflow.json")
 
 
 def built_in_files() -> dict[str, bytes]:
     """By their paths in the catalogue. Blocks."""
-    return next((dict(files_in(place)) for place in _PLACES if place.is_dir()), {})
+    return next((dict(read_catalogue_files(place)) for place in _BUILT_IN_FOLDERS if place.is_dir()), {})
 
 
-def files_in(folder: Path) -> Iterator[tuple[str, bytes]]:
+def read_catalogue_files(folder: Path) -> Iterator[tuple[str, bytes]]:
     """Those of its templates, and those under `packages/`. Whatever begins with a dot is passed over, and so are
     folders with neither template.json nor workflow.json. Raises CatalogueRefused, OSError."""
     paths: list[str] = []
     for top in sorted(folder.iterdir()):
-        if _counts(top) and (top.name == PACKAGES or any((top / mark).exists() for mark in _MARKS)):
+        if _is_included(top) and (
+            top.name == PACKAGES or any((top / filename).exists() for filename in _TEMPLATE_FILES)
+        ):
             _collect(folder, top, paths)
     yield from _read(folder, paths)
 
 
-def files_of(folder: Path, name: str) -> dict[str, bytes]:
+def read_template_files(folder: Path, name: str) -> dict[str, bytes]:
     """Of one template, by their paths within it. Raises CatalogueRefused, OSError."""
     paths: list[str] = []
     _collect(folder, folder / name, paths)
@@ -47,7 +49,7 @@ def files_of(folder: Path, name: str) -> dict[str, bytes]:
 
 def _read(folder: Path, paths: list[str]) -> Iterator[tuple[str, bytes]]:
     check_paths(paths)
-    sizes = Sizes()
+    sizes = CatalogueSizeCounter()
     for path in paths:
         content = read_file(folder, path)
         sizes.count(path, len(content))
@@ -60,17 +62,17 @@ def read_file(folder: Path, path: str) -> bytes:
     for part in path.split("/"):
         file /= part
         if file.is_symlink():
-            raise no_link(file.relative_to(folder).as_posix())
+            raise symlink_error(file.relative_to(folder).as_posix())
     if not stat.S_ISREG(file.stat().st_mode):
         raise CatalogueRefused(f"{path} is no plain file: take it away")
     with file.open("rb") as opened:
         content = opened.read(min(file.stat().st_size, bytes_max_of(path)) + 1)
     if len(content) > bytes_max_of(path):
-        raise too_large(path)
+        raise file_too_large_error(path)
     return content
 
 
-def no_link(path: str) -> CatalogueRefused:
+def symlink_error(path: str) -> CatalogueRefused:
     """The same words for a folder and for Git."""
     return CatalogueRefused(f"{path} is a link, and a catalogue has none: put there what it leads to")
 
@@ -78,14 +80,14 @@ def no_link(path: str) -> CatalogueRefused:
 def _collect(folder: Path, place: Path, paths: list[str]) -> None:
     path = place.relative_to(folder).as_posix()
     if place.is_symlink():
-        raise no_link(path)
+        raise symlink_error(path)
     if not place.is_dir():
         paths.append(path)
         return
-    for each in sorted(filter(_counts, place.iterdir())):
+    for each in sorted(filter(_is_included, place.iterdir())):
         if len(paths) <= files_max:  # one more is refused
             _collect(folder, each, paths)
 
 
-def _counts(path: Path) -> bool:
-    return not path.name.startswith(".") and path.name not in _OF_OTHER_PROGRAMS
+def _is_included(path: Path) -> bool:
+    return not path.name.startswith(".") and path.name not in _IGNORED_NAMES

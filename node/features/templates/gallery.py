@@ -13,31 +13,31 @@ from collections.abc import AsyncGenerator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from node.coordinator.state.levels import TEMPLATES_LEVEL
+from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.errors import Conflict, NotFound
-from node.features.templates.background import Keeping
-from node.features.templates.questions import ListCatalogues, Listed
+from node.features.templates.background import TemplateService
+from node.features.templates.format.packed import CatalogueEntry
+from node.features.templates.format.template import Template, TemplateInvalid, read_template
+from node.features.templates.queries import CatalogueListing, ListCatalogues
 from node.features.templates.render import signer_of
 from node.features.templates.state import BUILT_IN
-from node.features.templates.stored import Head, chunks_in
-from workflow.templates.packed import Entry
-from workflow.templates.template import Template, TemplateInvalid, read_template
+from node.features.templates.storage import CatalogueManifest, read_stored_file
 
 if TYPE_CHECKING:
     from node.api.server import Call
 
 ANY: Final = "-"
 """In the place of a catalogue: the one that has a template of this name."""
-_NEAR_AMONG_MAX: Final = 500  # names that one with a typo is compared with
+_SUGGESTION_CANDIDATES_MAX: Final = 500  # names that one with a typo is compared with
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class LoadedCatalogue:
     """A catalogue. `listed` None: the built-in one."""
 
     name: str
-    listed: Listed | None
-    head: Head
+    listed: CatalogueListing | None
+    manifest: CatalogueManifest
 
     @property
     def signer(self) -> dict[str, str] | None:
@@ -46,12 +46,12 @@ class Opened:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class GalleryTemplate:
     """A template, and the catalogue that has it. `files`: by their paths within its folder."""
 
     files: dict[str, bytes]
-    entry: Entry
-    of: Opened
+    entry: CatalogueEntry
+    loaded_catalogue: LoadedCatalogue
 
     def template(self) -> Template:
         """For a thread or a process: it may be big. Raises NotFound."""
@@ -63,89 +63,99 @@ class Found:
     @property
     def catalogue(self) -> str:
         """Its name."""
-        return self.of.name
+        return self.loaded_catalogue.name
 
     @property
     def signer(self) -> dict[str, str] | None:
         """See `signer_of`."""
-        return self.of.signer
+        return self.loaded_catalogue.signer
 
 
-async def template_for(call: Call, catalogue: str, name: str) -> Found:
+async def template_for(call: Call, catalogue: str, name: str) -> GalleryTemplate:
     """`catalogue` may be ANY. Raises NotFound, and Conflict where several have the name."""
-    among = await catalogues_for(call, "" if catalogue == ANY else catalogue)
-    having = [(each, entry) for each in among if (entry := each.head.entry(name))]
-    if not having:
-        raise _no_template(among, name)
-    if len(having) > 1:
-        names = ", ".join(f"{each.name}/{name}" for each, _ in having)
+    catalogues = await catalogues_for(call, "" if catalogue == ANY else catalogue)
+    matches = [(each, entry) for each in catalogues if (entry := each.manifest.entry(name))]
+    if not matches:
+        raise _template_not_found(catalogues, name)
+    if len(matches) > 1:
+        names = ", ".join(f"{each.name}/{name}" for each, _ in matches)
         raise Conflict(f"several catalogues have {name}; say which: {names}")
-    [(opened, entry)] = having
-    heads = call.node.part(Keeping).heads
-    if opened.listed is None:
-        piece = (await heads.built_in())[1][entry.piece]
+    [(loaded, entry)] = matches
+    manifests = call.node.service(TemplateService).manifests
+    if loaded.listed is None:
+        chunk = (await manifests.built_in())[1][entry.piece]
     else:
-        piece = await heads.read(opened.head.pieces[entry.piece], opened.listed.owner)
-    return Found(await asyncio.to_thread(entry.files_in, piece), entry, opened)
+        chunk = await manifests.read(loaded.manifest.pieces[entry.piece], loaded.listed.owner)
+    return GalleryTemplate(await asyncio.to_thread(entry.files_in, chunk), entry, loaded)
 
 
-async def newest_of(call: Call, catalogue: str, name: str) -> Entry | None:
+async def current_entry(call: Call, catalogue: str, name: str) -> CatalogueEntry | None:
     """Its `version`, `hash` and `withdrawn`, from memory. None: the caller has no such catalogue or template."""
     try:
-        opened = await catalogue_for(call, catalogue)
+        loaded = await catalogue_for(call, catalogue)
     except NotFound:
         return None
-    return opened.head.entry(name)
+    return loaded.manifest.entry(name)
 
 
 async def read_package_file(call: Call, catalogue: str, file: str) -> AsyncGenerator[bytes, None]:
     """Its chunks. Raises NotFound."""
-    opened = await catalogue_for(call, catalogue)
-    found = next((each for each in opened.head.packages if each.file == file), None)
-    if found is None or opened.listed is None:
-        raise NotFound(f"the catalogue {opened.name} has no file packages/{file[:200]}")
-    return chunks_in(call.node.payloads, found.payload, opened.listed.owner)
+    loaded = await catalogue_for(call, catalogue)
+    found = next((each for each in loaded.manifest.packages if each.file == file), None)
+    if found is None or loaded.listed is None:
+        raise NotFound(f"the catalogue {loaded.name} has no file packages/{file[:200]}")
+    return read_stored_file(call.node.payloads, found.payload, loaded.listed.owner)
 
 
-async def catalogue_for(call: Call, name: str) -> Opened:
+async def catalogue_for(call: Call, name: str) -> LoadedCatalogue:
     """Raises NotFound."""
     if not name:
-        raise no_catalogue(name)
+        raise catalogue_not_found(name)
     return (await catalogues_for(call, name))[0]
 
 
-async def catalogues_for(call: Call, only: str = "") -> list[Opened]:
+async def catalogues_for(call: Call, only: str = "") -> list[LoadedCatalogue]:
     """The built-in one last. Raises NotFound for `only`."""
-    heads = call.node.part(Keeping).heads
+    manifests = call.node.service(TemplateService).manifests
     found = [
-        Opened(each.name, each, await heads.head(each.row.taken.head, each.owner))
-        for each in (await listed_for(call) if only != BUILT_IN else ())
+        LoadedCatalogue(each.name, each, await manifests.manifest(each.row.taken.head, each.owner))
+        for each in (await list_added_catalogues(call) if only != BUILT_IN else ())
         if only in ("", each.name)
     ]
     if only in ("", BUILT_IN):
-        found.append(Opened(BUILT_IN, None, (await heads.built_in())[0]))
+        found.append(LoadedCatalogue(BUILT_IN, None, (await manifests.built_in())[0]))
     if not found:
-        raise no_catalogue(only)
+        raise catalogue_not_found(only)
     return found
 
 
-async def listed_for(call: Call) -> list[Listed]:
+async def list_added_catalogues(call: Call) -> list[CatalogueListing]:
     """Without the built-in one."""
-    return await call.ask(ListCatalogues(call.caller.tenant)) if call.node.level() >= TEMPLATES_LEVEL else []
+    return (
+        await call.call_leader(ListCatalogues(call.caller.tenant))
+        if call.node.level() >= TEMPLATES_LEVEL
+        else []
+    )
 
 
-def no_catalogue(name: str) -> NotFound:
+def catalogue_not_found(name: str) -> NotFound:
     """The same for another tenant's."""
     return NotFound(
         f"there is no catalogue {name[:100]!r}; `thaiyyal-node catalogues list` shows those there are"
     )
 
 
-def _no_template(among: list[Opened], name: str) -> NotFound:
-    for each in among:
-        if why := each.head.contents.left_out.get(name):
+def _template_not_found(catalogues: list[LoadedCatalogue], name: str) -> NotFound:
+    for each in catalogues:
+        if why := each.manifest.contents.left_out.get(name):
             return NotFound(f"{name} is left out of the catalogue {each.name}: {why}")
-    names = [entry.name for each in reversed(among) for entry in each.head.contents.entries[:_NEAR_AMONG_MAX]]
-    near = difflib.get_close_matches(name[:64], names[:_NEAR_AMONG_MAX], n=1)
-    hint = f"did you mean {near[0]}?" if near else "`thaiyyal-node templates search` shows those there are"
+    names = [
+        entry.name
+        for each in reversed(catalogues)
+        for entry in each.manifest.contents.entries[:_SUGGESTION_CANDIDATES_MAX]
+    ]
+    similar = difflib.get_close_matches(name[:64], names[:_SUGGESTION_CANDIDATES_MAX], n=1)
+    hint = (
+        f"did you mean {similar[0]}?" if similar else "`thaiyyal-node templates search` shows those there are"
+    )
     return NotFound(f"there is no template {name[:100]!r}; {hint}")

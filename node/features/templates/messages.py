@@ -7,17 +7,17 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from node.features.templates.format.editions import CatalogueEdition
 from node.features.templates.state import Kind
-from node.worker.proxies import Proxies
-from workflow.steps.base import Settings
-from workflow.templates.editions import Edition
+from node.language.steps.base import Settings
+from node.worker.http_steps.proxies import Proxies
 
 message_bytes_max: Final = 1024 * 1024
 FOLDER: Final = "zip"
 CONTENTS: Final = "contents"
 
 
-class Job(Struct, frozen=True, kw_only=True):
+class CatalogueFetchJob(Struct, frozen=True, kw_only=True):
     """`kind` "": Git, if the address answers as that does. `known`, `known_commit`: of the state in use. `is_brief`:
     while the source names that state, its files are not fetched."""
 
@@ -30,7 +30,7 @@ class Job(Struct, frozen=True, kw_only=True):
     proxies: Proxies
     now: float
     files: str
-    known: Edition | None = None
+    known: CatalogueEdition | None = None
     known_commit: str = ""
     is_brief: bool = False
 
@@ -39,11 +39,11 @@ class Job(Struct, frozen=True, kw_only=True):
         return f"{self.files}.{name}"
 
 
-class Ready(Struct, frozen=True):
+class FetchProcessReady(Struct, frozen=True):
     """The first message."""
 
 
-class MayConnect(Struct, frozen=True, tag=True):
+class FetchConnectRequest(Struct, frozen=True, tag=True):
     """Before the first request to a host and port."""
 
     scheme: str
@@ -51,18 +51,18 @@ class MayConnect(Struct, frozen=True, tag=True):
     port: int
 
 
-class Admitted(Struct, frozen=True):
+class FetchConnectDecision(Struct, frozen=True):
     """The answer: at these addresses, or why not."""
 
     addresses: list[str]
     refusal: str = ""
 
 
-class Fetched(Struct, frozen=True, tag=True):
+class CatalogueFetched(Struct, frozen=True, tag=True):
     """It has passed. `packages`: name, SHA-256 and size of each file there."""
 
     kind: Kind
-    edition: Edition
+    edition: CatalogueEdition
     commit: str
     templates: int
     left_out: int
@@ -71,14 +71,14 @@ class Fetched(Struct, frozen=True, tag=True):
     packages: list[tuple[str, str, int]]
 
 
-class Unchanged(Struct, frozen=True, tag=True):
+class CatalogueUnchanged(Struct, frozen=True, tag=True):
     """Of a brief job."""
 
 
-class Refused(Struct, frozen=True, tag=True):
+class CatalogueFetchFailed(Struct, frozen=True, tag=True):
     """Or it could not be fetched."""
 
     why: str
 
 
-FromProcess = MayConnect | Fetched | Unchanged | Refused
+FromProcess = FetchConnectRequest | CatalogueFetched | CatalogueUnchanged | CatalogueFetchFailed

@@ -14,20 +14,20 @@ from node.api.openapi.schema import (
     object_of,
     ref,
 )
-from node.api.render import time_text
-from node.features.templates.questions import Listed
+from node.api.responses.render import time_text
+from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import BUILT_IN
 
 if TYPE_CHECKING:
-    from node.features.templates.stored import Head
+    from node.features.templates.storage import CatalogueManifest
 
 _LEFT_OUT_SHOWN_MAX: Final = 100
 
 
-def catalogue_object(listed: Listed, now: float) -> dict[str, Any]:
+def catalogue_object(listed: CatalogueListing, now: float) -> dict[str, Any]:
     """One that was added."""
-    row, source, taken = listed.row, listed.row.source, listed.row.taken
-    expires_at = taken.edition.expires_at
+    row, source, content = listed.row, listed.row.source, listed.row.taken
+    expires_at = content.edition.expires_at
     return {
         "name": listed.name,
         "of": "tenant" if listed.owner else "cluster",
@@ -36,13 +36,13 @@ def catalogue_object(listed: Listed, now: float) -> dict[str, Any]:
         "ref": source.ref or None,
         "connection": source.connection or None,
         "signer": signer_of(listed),
-        "number": taken.edition.number or None,
-        "commit": taken.commit or None,
+        "number": content.edition.number or None,
+        "commit": content.commit or None,
         "expires_at": time_text(expires_at) if expires_at else None,
         "expired": 0 < expires_at <= now,
-        "templates": taken.templates,
-        "left_out": taken.left_out,
-        "bytes": taken.size,
+        "templates": content.templates,
+        "left_out": content.left_out,
+        "bytes": content.size,
         "every_s": None if source.kind == "folder" else round(source.every_s),
         "added_at": time_text(row.changed_at),
         "added_by": row.added_by,
@@ -52,9 +52,9 @@ def catalogue_object(listed: Listed, now: float) -> dict[str, Any]:
     }
 
 
-def built_in_object(head: Head) -> dict[str, Any]:
+def built_in_object(manifest: CatalogueManifest) -> dict[str, Any]:
     """With the same fields."""
-    counts = {"templates": len(head.contents.entries), "left_out": len(head.contents.left_out)}
+    counts = {"templates": len(manifest.contents.entries), "left_out": len(manifest.contents.left_out)}
     return (
         dict.fromkeys(_CATALOGUE)
         | {"name": BUILT_IN, "of": "release", "kind": "built-in", "expired": False}
@@ -62,18 +62,18 @@ def built_in_object(head: Head) -> dict[str, Any]:
     )
 
 
-def details_object(head: Head) -> dict[str, Any]:
+def details_object(manifest: CatalogueManifest) -> dict[str, Any]:
     """What one catalogue has beside its row in the list."""
-    left_out = list(head.contents.left_out.items())[:_LEFT_OUT_SHOWN_MAX]
+    left_out = list(manifest.contents.left_out.items())[:_LEFT_OUT_SHOWN_MAX]
     return {
         "invalid": [{"name": name, "reason": reason} for name, reason in left_out],
         "packages": [
-            {"file": each.file, "sha256": each.sha256, "bytes": each.size} for each in head.packages
+            {"file": each.file, "sha256": each.sha256, "bytes": each.size} for each in manifest.packages
         ],
     }
 
 
-def signer_of(listed: Listed | None) -> dict[str, str] | None:
+def signer_of(listed: CatalogueListing | None) -> dict[str, str] | None:
     """`fingerprint` and `comment` of its key; None: it has none."""
     if listed is None or not listed.row.source.key:
         return None
@@ -137,7 +137,7 @@ _CARD: Final[dict[str, Json]] = {
         }
     ),
 }
-_WHOLE: Final[dict[str, Json]] = {
+_TEMPLATE_DETAILS: Final[dict[str, Json]] = {
     "workflow": {"description": "As its file has it."},
     "readme": {**TEXT, "description": "Markdown without HTML."},
     "parameters": _list_of(
@@ -152,7 +152,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     "Catalogue": object_of(_CATALOGUE | _DETAILS, optional=tuple(_DETAILS)),
     "Catalogues": object_of({"catalogues": _list_of(ref("Catalogue"))}),
     "CataloguePart": object_of({"payload": TEXT, "bytes": COUNT}),
-    "Template": object_of(_CARD | _WHOLE, optional=tuple(_WHOLE)),
+    "Template": object_of(_CARD | _TEMPLATE_DETAILS, optional=tuple(_TEMPLATE_DETAILS)),
     "TemplateFacet": object_of({"name": TEXT, "count": COUNT}),
     "Templates": object_of(
         {

@@ -4,29 +4,31 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.identity.sshsig import Unusable, fingerprint, read_key, read_signatures
-from workflow.source import SourceInvalid, decode_text
-from workflow.templates.editions import SEAL_AGAIN
-from workflow.templates.index import (
+from node.features.templates.format.editions import REBUILD_INDEX_HINT
+from node.features.templates.format.index import (
     INDEX,
     NAMESPACE,
     SIGNATURE,
     CatalogueRefused,
-    line_ends_changed,
-    with_other_line_ends,
+    line_ending_variants,
+    line_endings_error,
 )
+from node.identity.sshsig import SshFormatError, fingerprint, read_key, read_signatures
+from node.language.loading.source import SourceInvalid, decode_text
 
 signatures_max: Final = 16
 """In one file: a keeper who changes the key signs with both for a while."""
 
 
-def check_signed(index: bytes, signature: bytes | None, key: str) -> None:
+def verify_index_signature(index: bytes, signature: bytes | None, key: str) -> None:
     """`key`: as its `.pub` file has it. Raises CatalogueRefused."""
     if signature is None:
-        raise CatalogueRefused(f"it is not signed, there is no {SIGNATURE}: {SEAL_AGAIN}, with --sign")
+        raise CatalogueRefused(
+            f"it is not signed, there is no {SIGNATURE}: {REBUILD_INDEX_HINT}, with --sign"
+        )
     try:
         signatures = read_signatures(decode_text(signature))[:signatures_max]
-    except (Unusable, SourceInvalid) as error:
+    except (SshFormatError, SourceInvalid) as error:
         raise CatalogueRefused(f"{SIGNATURE} cannot be used: {error}") from None
     pinned = read_key(key)[0].blob
     own = [each for each in signatures if each.key.blob == pinned]
@@ -35,15 +37,15 @@ def check_signed(index: bytes, signature: bytes | None, key: str) -> None:
             f"it is signed by another key, {fingerprint(signatures[0].key.blob)}, than the one that was given, "
             f"{fingerprint(pinned)}; if its keeper has told you of a new key, add the catalogue anew with that"
         )
-    meant = [each for each in own if each.namespace == NAMESPACE.encode()]
-    if not meant:
+    in_namespace = [each for each in own if each.namespace == NAMESPACE.encode()]
+    if not in_namespace:
         raise CatalogueRefused(
             f"its signature is for something else: sign with `ssh-keygen -Y sign -n {NAMESPACE}`"
         )
-    if any(each.fits(index) for each in meant):
+    if any(each.is_valid_for(index) for each in in_namespace):
         return
-    if any(meant[0].fits(other) for other in with_other_line_ends(index)):
-        raise line_ends_changed(INDEX)
+    if any(in_namespace[0].is_valid_for(other) for other in line_ending_variants(index)):
+        raise line_endings_error(INDEX)
     raise CatalogueRefused(
-        f"{INDEX} does not match its signature: it was changed after signing; {SEAL_AGAIN}"
+        f"{INDEX} does not match its signature: it was changed after signing; {REBUILD_INDEX_HINT}"
     )

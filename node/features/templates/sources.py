@@ -8,10 +8,10 @@ import re
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
-from node.api.problems import invalid_value
-from node.features.templates.state import BUILT_IN, Kind, Source
-from node.identity.sshsig import Unusable, fingerprint, read_key
-from workflow.templates.template import NAME
+from node.api.responses.problems import invalid_value
+from node.features.templates.format.template import NAME
+from node.features.templates.state import BUILT_IN, CatalogueSource, Kind
+from node.identity.sshsig import SshFormatError, fingerprint, read_key
 
 if TYPE_CHECKING:
     from node.features.templates.api import CatalogueBody
@@ -19,31 +19,33 @@ if TYPE_CHECKING:
 _REF: Final = re.compile(r"[^\s~^:?*\[\\]+")
 
 
-def source_of(body: CatalogueBody, tenant: str) -> Source:
+def parse_catalogue_source(body: CatalogueBody, tenant: str) -> CatalogueSource:
     """`http` stands for any address that may be one of Git as well. Raises ApiError."""
     if not NAME.fullmatch(body.name) or body.name == BUILT_IN:
         raise invalid_value("name", f"has up to 64 small letters, digits, `-` and `_`, and is not {BUILT_IN}")
     if not body.source.isprintable():
         raise invalid_value("source", "has characters that cannot be shown")
-    kind = _folder(body) if body.folder else _address(body)
-    key = _key(body.key) if body.key is not None else ("", "", "")
-    return Source(kind, body.source, body.ref or "", tenant, body.connection or "", *key, body.every_s)
+    kind = _validate_folder(body) if body.folder else _validate_url(body)
+    key = _parse_key(body.key) if body.key is not None else ("", "", "")
+    return CatalogueSource(
+        kind, body.source, body.ref or "", tenant, body.connection or "", *key, body.every_s
+    )
 
 
-def _folder(body: CatalogueBody) -> Kind:
+def _validate_folder(body: CatalogueBody) -> Kind:
     for name, given in (("ref", body.ref), ("connection", body.connection)):
         if given:
             raise invalid_value(name, "is for a catalogue at an address; leave it out for a folder")
     return "folder"
 
 
-def _address(body: CatalogueBody) -> Kind:
+def _validate_url(body: CatalogueBody) -> Kind:
     try:
         parts = urlsplit(body.source)
-        is_address = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        is_url = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
-        is_address = False
-    if not is_address or " " in body.source:
+        is_url = False
+    if not is_url or " " in body.source:
         raise invalid_value(
             "source",
             "must begin with https:// or http://, also for Git; a folder is sent along, as `thaiyyal-node catalogues "
@@ -61,10 +63,10 @@ def _address(body: CatalogueBody) -> Kind:
     return "git" if body.ref or parts.path.rstrip("/").endswith(".git") else "http"
 
 
-def _key(text: str) -> tuple[str, str, str]:
+def _parse_key(text: str) -> tuple[str, str, str]:
     """Its line, its fingerprint and its comment."""
     try:
         key, comment = read_key(text)
-    except Unusable as error:
+    except SshFormatError as error:
         raise invalid_value("key", str(error)) from None
     return f"{key.type} {base64.b64encode(key.blob).decode()}", fingerprint(key.blob), comment

@@ -8,14 +8,14 @@ from typing import Final, Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.levels import TEMPLATES_LEVEL
-from node.coordinator.state.moment import Moment
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
-from workflow.templates.editions import Edition, why_not_after
+from node.features.templates.format.editions import CatalogueEdition, replacement_problem
 
 BUILT_IN: Final = "built-in"
 """It has no row."""
@@ -23,13 +23,13 @@ catalogues_max: Final = 50
 """Of the cluster, and of each tenant."""
 all_catalogues_max: Final = 1000
 """Of all together: the leader fetches each."""
-_READERS_S: Final = 60.0  # whoever has just looked a catalogue up may still read what it had
+_READER_GRACE_S: Final = 60.0  # whoever has just looked a catalogue up may still read what it had
 
 Kind = Literal["folder", "git", "http"]
 Key = tuple[str, str]  # (owner, name)
 
 
-class Source(Struct, frozen=True, array_like=True):
+class CatalogueSource(Struct, frozen=True, array_like=True):
     """`key`: the public one, as SSH writes it, and `signer` its fingerprint; "": it has none. `tenant`: by whose rules
     and `connection` it is fetched. `address` of a folder is only shown."""
 
@@ -44,10 +44,10 @@ class Source(Struct, frozen=True, array_like=True):
     every_s: float
 
 
-class Taken(Struct, frozen=True, array_like=True):
+class StoredEdition(Struct, frozen=True, array_like=True):
     """A state that has passed. `head`: the payload that names the others (gallery.py); `payloads`: all of them."""
 
-    edition: Edition
+    edition: CatalogueEdition
     commit: str
     templates: int
     left_out: int
@@ -60,8 +60,8 @@ class Catalogue(Struct, frozen=True, array_like=True):
     """It belongs to a tenant, or to the cluster, and so do its payloads. `revision` is another when it is removed and
     added anew, at `changed_at`. `problem`: why the last look, at `checked_at`, has brought nothing."""
 
-    source: Source
-    taken: Taken
+    source: CatalogueSource
+    taken: StoredEdition
     revision: str
     added_by: str
     changed_at: float = 0.0
@@ -77,7 +77,7 @@ class Catalogues(Rows[Key, Catalogue]):
 
     def referred_payloads(self) -> Iterator[list[bytes]]:
         """See Rows."""
-        return (_names(row.taken) for row in self.values())
+        return (_payload_hashes(row.taken) for row in self.values())
 
 
 CATALOGUES: Final = Table(
@@ -93,18 +93,20 @@ class AddCatalogue(Command, frozen=True, tag=400):
     name: str
     row: Catalogue
 
-    def apply(self, at: Moment) -> None:
-        rows = CATALOGUES.of(at.state)
-        known = rows.get((self.owner, self.name))
-        if known is not None and known.revision == self.row.revision:
+    def apply(self, context: ApplyContext) -> None:
+        rows = CATALOGUES.of(context.state)
+        existing = rows.get((self.owner, self.name))
+        if existing is not None and existing.revision == self.row.revision:
             return
-        check_room(at.state, self.owner, self.name)
-        _hold(at.state, self.owner, self.row.taken)
-        rows[self.owner, self.name] = replace(self.row, changed_at=at.now, taken_at=at.now, checked_at=at.now)
+        check_can_add_catalogue(context.state, self.owner, self.name)
+        _reference_payloads(context.state, self.owner, self.row.taken)
+        rows[self.owner, self.name] = replace(
+            self.row, changed_at=context.now, taken_at=context.now, checked_at=context.now
+        )
 
-    def told(self) -> Told:
+    def audit_description(self) -> AuditDescription:
         about = f"{edition_text(self.row.taken)}, key {self.row.source.signer or 'none'}"
-        return Told("addCatalogue", self.name, about, of_cluster=self.owner == CLUSTER)
+        return AuditDescription("addCatalogue", self.name, about, of_cluster=self.owner == CLUSTER)
 
 
 class RenewCatalogue(Command, frozen=True, tag=401):
@@ -114,23 +116,25 @@ class RenewCatalogue(Command, frozen=True, tag=401):
     owner: str
     name: str
     revision: str
-    taken: Taken
+    taken: StoredEdition
 
-    def apply(self, at: Moment) -> None:
-        known = _known(at.state, self.owner, self.name, self.revision)
-        if why := why_not_after(self.taken.edition, known.taken.edition):  # another node was faster
+    def apply(self, context: ApplyContext) -> None:
+        existing = _existing_row(context.state, self.owner, self.name, self.revision)
+        if why := replacement_problem(self.taken.edition, existing.taken.edition):  # another node was faster
             raise Refusal("conflict", why)
-        _hold(at.state, self.owner, self.taken)
-        at.state.payloads.release(_names(known.taken), at.now + _READERS_S)
-        CATALOGUES.of(at.state)[self.owner, self.name] = replace(
-            known, taken=self.taken, taken_at=at.now, checked_at=at.now, problem=""
+        _reference_payloads(context.state, self.owner, self.taken)
+        context.state.payloads.release(_payload_hashes(existing.taken), context.now + _READER_GRACE_S)
+        CATALOGUES.of(context.state)[self.owner, self.name] = replace(
+            existing, taken=self.taken, taken_at=context.now, checked_at=context.now, problem=""
         )
 
-    def told(self) -> Told:
-        return Told("refreshCatalogue", self.name, edition_text(self.taken), of_cluster=self.owner == CLUSTER)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription(
+            "refreshCatalogue", self.name, edition_text(self.taken), of_cluster=self.owner == CLUSTER
+        )
 
 
-class NoteCatalogue(Command, frozen=True, tag=402):
+class RecordCatalogueCheck(Command, frozen=True, tag=402):
     """A look has brought nothing: for this reason, or because nothing is new."""
 
     feature_level = TEMPLATES_LEVEL
@@ -139,16 +143,16 @@ class NoteCatalogue(Command, frozen=True, tag=402):
     revision: str
     problem: str
 
-    def apply(self, at: Moment) -> None:
-        known = _known(at.state, self.owner, self.name, self.revision)
-        CATALOGUES.of(at.state)[self.owner, self.name] = replace(
-            known, checked_at=at.now, problem=self.problem
+    def apply(self, context: ApplyContext) -> None:
+        existing = _existing_row(context.state, self.owner, self.name, self.revision)
+        CATALOGUES.of(context.state)[self.owner, self.name] = replace(
+            existing, checked_at=context.now, problem=self.problem
         )
 
-    def told(self) -> Told | None:
+    def audit_description(self) -> AuditDescription | None:
         if self.problem:  # the call is recorded as refused
             return None
-        return Told("refreshCatalogue", self.name, "unchanged", of_cluster=self.owner == CLUSTER)
+        return AuditDescription("refreshCatalogue", self.name, "unchanged", of_cluster=self.owner == CLUSTER)
 
 
 class RemoveCatalogue(Command, frozen=True, tag=403):
@@ -159,16 +163,16 @@ class RemoveCatalogue(Command, frozen=True, tag=403):
     name: str
     revision: str
 
-    def apply(self, at: Moment) -> None:
-        known = _known(at.state, self.owner, self.name, self.revision)
-        at.state.payloads.release(_names(known.taken), at.now)
-        del CATALOGUES.of(at.state)[self.owner, self.name]
+    def apply(self, context: ApplyContext) -> None:
+        existing = _existing_row(context.state, self.owner, self.name, self.revision)
+        context.state.payloads.release(_payload_hashes(existing.taken), context.now)
+        del CATALOGUES.of(context.state)[self.owner, self.name]
 
-    def told(self) -> Told:
-        return Told("removeCatalogue", self.name, of_cluster=self.owner == CLUSTER)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("removeCatalogue", self.name, of_cluster=self.owner == CLUSTER)
 
 
-def check_room(state: State, owner: str, name: str) -> None:
+def check_can_add_catalogue(state: State, owner: str, name: str) -> None:
     """For a new one. A name means one catalogue to whoever sees it. Raises Refusal."""
     rows = CATALOGUES.of(state)
     for other in sorted(each for each, its in rows if its == name):
@@ -186,25 +190,25 @@ def check_room(state: State, owner: str, name: str) -> None:
         raise Refusal("conflict", f"{text}: remove one")
 
 
-def edition_text(taken: Taken) -> str:
+def edition_text(taken: StoredEdition) -> str:
     """For the audit log."""
     return f"number {taken.edition.number}, sha256:{taken.edition.digest}"
 
 
-def _known(state: State, owner: str, name: str, revision: str) -> Catalogue:
-    known = CATALOGUES.of(state).get((owner, name))
-    if known is None or known.revision != revision:
+def _existing_row(state: State, owner: str, name: str, revision: str) -> Catalogue:
+    existing = CATALOGUES.of(state).get((owner, name))
+    if existing is None or existing.revision != revision:
         raise Refusal("not_found", f"the catalogue {name} was removed meanwhile")
-    return known
+    return existing
 
 
-def _hold(state: State, owner: str, taken: Taken) -> None:
-    for name in _names(taken):
+def _reference_payloads(state: State, owner: str, taken: StoredEdition) -> None:
+    for name in _payload_hashes(taken):
         payload = state.payloads.rows.get(name)
         if payload is None or not payload.stored or payload.tenant != owner:
             raise Refusal("payload_unknown", "what was fetched is not stored (any more); try again")
-    state.payloads.load_references(_names(taken))
+    state.payloads.load_references(_payload_hashes(taken))
 
 
-def _names(taken: Taken) -> list[bytes]:
+def _payload_hashes(taken: StoredEdition) -> list[bytes]:
     return [bytes.fromhex(each) for each in dict.fromkeys(taken.payloads)]

@@ -17,8 +17,8 @@ packet_bytes_max: Final = 512
 _HEADER: Final = struct.Struct("!HHHHHH")
 _NAME_BYTES_MAX: Final = 255
 _LABEL: Final = re.compile(rb"[A-Za-z0-9_-]{1,63}")
-_IS_ANSWER, _OPCODE, _WANTS_RECURSION = 0x8000, 0x7800, 0x0100
-_OURS: Final = 0x8480  # an answer, with authority, and no other server need be asked
+_IS_RESPONSE, _OPCODE, _WANTS_RECURSION = 0x8000, 0x7800, 0x0100
+_RESPONSE_FLAGS: Final = 0x8480  # an answer, with authority, and no other server need be asked
 _MALFORMED, _UNKNOWN, _NOT_IMPLEMENTED = 1, 3, 4
 _A, _AAAA = b"\0\x01\0\x01", b"\0\x1c\0\x01"  # type, and the class of the internet
 _RECORD: Final = b"\xc0\x0c" + _A + b"\0\0\0\0" + b"\0\x04"  # of the name that was asked, not to be kept
@@ -30,16 +30,16 @@ def reply_to(packet: bytes, address_of: Callable[[str], str | None]) -> bytes | 
     if len(packet) < _HEADER.size:
         return None
     number, flags, questions, *_ = _HEADER.unpack_from(packet)
-    if flags & _IS_ANSWER:
+    if flags & _IS_RESPONSE:
         return None
 
     def reply(code: int, question: bytes = b"", record: bytes = b"") -> bytes:
-        said = _OURS | flags & (_OPCODE | _WANTS_RECURSION) | code
-        return _HEADER.pack(number, said, bool(question), bool(record), 0, 0) + question + record
+        response_flags = _RESPONSE_FLAGS | flags & (_OPCODE | _WANTS_RECURSION) | code
+        return _HEADER.pack(number, response_flags, bool(question), bool(record), 0, 0) + question + record
 
     if flags & _OPCODE:
         return reply(_NOT_IMPLEMENTED)
-    found = _question(packet[_HEADER.size :]) if questions == 1 else None
+    found = _parse_question(packet[_HEADER.size :]) if questions == 1 else None
     if found is None:
         return reply(_MALFORMED)
     labels, question = found
@@ -52,7 +52,7 @@ def reply_to(packet: bytes, address_of: Callable[[str], str | None]) -> bytes | 
     return reply(0, question, _RECORD + socket.inet_aton(address) if kind == _A else b"")
 
 
-def _question(body: bytes) -> tuple[list[bytes], bytes] | None:
+def _parse_question(body: bytes) -> tuple[list[bytes], bytes] | None:
     """The parts of its name, and all of it as it came. None: it is none; a first name has nothing to point back to."""
     labels: list[bytes] = []
     at = 0

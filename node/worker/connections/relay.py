@@ -19,7 +19,7 @@ import termios
 from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
-from node.worker.connections.dialing import keep_alive
+from node.worker.connections.dialer import keep_alive
 
 log = logging.getLogger("thaiyyal.worker")
 
@@ -28,13 +28,13 @@ buffer_bytes_max: Final = 64 * 1024
 linger_s: Final = 5.0
 """After its attempt, for what a step has sent and the server has not taken yet."""
 
-_LOOK_S: Final = 0.05  # longer than the kernel holds small pieces back
+_DRAIN_CHECK_S: Final = 0.05  # longer than the kernel holds small pieces back
 _BACKLOG_BYTES_MIN: Final = 32 * 1024  # between two looks; less is something that still writes
 _DROPPED_BYTES_MAX: Final = 1024 * 1024  # that are read for nobody; more is a download that was given up
-_MUCH_BYTES: Final = 128 * 1024  # after such a read others have their turn: the loop would make 32
+_YIELD_AFTER_BYTES: Final = 128 * 1024  # after such a read others have their turn: the loop would make 32
 _RESET: Final = struct.pack("ii", 1, 0)
 
-Connect = Callable[[Callable[[], asyncio.Protocol]], Awaitable[bool]]
+OutboundConnector = Callable[[Callable[[], asyncio.Protocol]], Awaitable[bool]]
 """Gives such a protocol its connection outside; False: there is none."""
 
 
@@ -44,10 +44,15 @@ def reset(inner: socket.socket) -> None:
         inner.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
 
 
-class Relay:
+class ConnectionRelay:
     """Owns the accepted socket. `on_closed` is called once, when both descriptors are given up."""
 
-    def __init__(self, accepted: socket.socket, connect: Connect, on_closed: Callable[[Relay], None]) -> None:
+    def __init__(
+        self,
+        accepted: socket.socket,
+        connect: OutboundConnector,
+        on_closed: Callable[[ConnectionRelay], None],
+    ) -> None:
         self._loop = asyncio.get_running_loop()
         self._accepted: socket.socket | None = accepted  # until a transport has it
         self._on_closed = on_closed
@@ -69,7 +74,7 @@ class Relay:
         self._is_finishing = True
         self._timers = [self._loop.call_later(linger_s, self.abort)]
         if self._inner.transport is not None:
-            self._begin_finishing()
+            self._start_draining()
 
     def abort(self) -> None:
         """At once, whatever is lost."""
@@ -81,7 +86,7 @@ class Relay:
 
     # ---- opening
 
-    async def _open(self, connect: Connect) -> None:
+    async def _open(self, connect: OutboundConnector) -> None:
         """The step's side is not read before there is somebody to take it: the kernel keeps what it sends."""
         if await connect(lambda: self._outer):
             accepted, self._accepted = self._accepted, None
@@ -106,7 +111,7 @@ class Relay:
         early, self._early = bytes(self._early), bytearray()
         self._outer.resume_reading()
         if self._is_finishing:
-            self._begin_finishing()
+            self._start_draining()
         elif early:
             transport.write(early)
         if self._outer.transport is None:
@@ -167,14 +172,14 @@ class Relay:
 
     # ---- ending
 
-    def _begin_finishing(self) -> None:
-        self._inner.is_heeded = False  # nobody reads there any more
+    def _start_draining(self) -> None:
+        self._inner.applies_backpressure = False  # nobody reads there any more
         self._inner.end_writing()
         self._outer.resume_reading()
         self._sent_bytes = 0
-        self._timers[1:] = [self._loop.call_later(_LOOK_S, self._look)]
+        self._timers[1:] = [self._loop.call_later(_DRAIN_CHECK_S, self._check_drained)]
 
-    def _look(self) -> None:
+    def _check_drained(self) -> None:
         """Has all come that the step had sent? Some of it may have waited in its own socket."""
         inner = self._inner.transport
         if inner is None or inner.is_closing():
@@ -185,7 +190,7 @@ class Relay:
             or _queued_bytes(inner, termios.FIONREAD)
         ):
             self._sent_bytes = 0
-            self._timers[1:] = [self._loop.call_later(_LOOK_S, self._look)]
+            self._timers[1:] = [self._loop.call_later(_DRAIN_CHECK_S, self._check_drained)]
         else:
             inner.abort()
 
@@ -219,9 +224,9 @@ class _Side(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.was_made = self.is_paused = False
         self.has_ended = False  # it sends no more
-        self.is_heeded = True  # when it is full the other side waits
+        self.applies_backpressure = True  # when it is full the other side waits
         self.can_end_writing = True  # not so with TLS to a proxy
-        self._is_written = False  # to its end
+        self._has_sent_eof = False  # to its end
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
@@ -232,7 +237,7 @@ class _Side(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._received(data)
-        if len(data) >= _MUCH_BYTES and not self.is_paused and (transport := self._open):
+        if len(data) >= _YIELD_AFTER_BYTES and not self.is_paused and (transport := self._open):
             transport.pause_reading()
             asyncio.get_running_loop().call_soon(self._read_on)
 
@@ -251,7 +256,7 @@ class _Side(asyncio.Protocol):
         self._lost(exc)
 
     def pause_writing(self) -> None:
-        if self.is_heeded:
+        if self.applies_backpressure:
             self.other.pause_reading()
 
     def resume_writing(self) -> None:
@@ -272,12 +277,12 @@ class _Side(asyncio.Protocol):
             transport.resume_reading()
 
     def write(self, data: bytes) -> None:
-        if not self._is_written and (transport := self._open):
+        if not self._has_sent_eof and (transport := self._open):
             transport.write(data)
 
     def end_writing(self) -> None:
-        if not self._is_written and self.can_end_writing and (transport := self._open):
-            self._is_written = True
+        if not self._has_sent_eof and self.can_end_writing and (transport := self._open):
+            self._has_sent_eof = True
             with contextlib.suppress(OSError):  # it was reset, which its reading tells
                 transport.write_eof()
 

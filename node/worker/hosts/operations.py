@@ -9,28 +9,39 @@ from typing import Any, Final
 
 import msgspec
 
-from node.worker.door import Visit
-from node.worker.hosts.host import Host, Lease
-from node.worker.hosts.terms import HostFailed, Opened, Read, Source, Wanted
-from node.worker.user_steps import from_result
-from thaiyyal.contract.plain import pack, unpack
+from node.language import codec
+from node.language.errors import StepFailed
+from node.worker.broker.access_broker import AccessSession
+from node.worker.hosts.host import HostLease, PackageHost
+from node.worker.hosts.interfaces import (
+    DecryptedConnection,
+    HostFailed,
+    PackageTrigger,
+    TriggerItem,
+    TriggerReadOptions,
+)
+from node.worker.python_steps.user_steps import from_result
+from thaiyyal.contract.serialization import pack, unpack
 from thaiyyal.host import wire
-from workflow import codec
-from workflow.errors import StepFailed
 
 answer_s_max: Final = 90.0
 """For a host to test a connection, name partitions or acknowledge messages, with its start."""
 _CLOSING_S: Final = 30.0  # for a trigger to close, before all others of its host end with it
 
 
-class Operation(Lease):
+class HostOperation(HostLease):
     """It begins as soon as its host is ready."""
 
     def __init__(
-        self, host: Host, visit: Visit | None, opened: Opened | None, what: str, *arguments: Any
+        self,
+        host: PackageHost,
+        session: AccessSession | None,
+        opened: DecryptedConnection | None,
+        what: str,
+        *arguments: Any,
     ) -> None:
-        super().__init__(host, visit, opened)
-        self.showing = host.showing(self.handle, visit)
+        super().__init__(host, session, opened)
+        self.output_filter = host.output_filter(self.handle, session)
         self._body = pack([what, 0 if self.handle is None else self.handle.number, *arguments])
         self._ended: Final = asyncio.Event()
         self._value: Any = None
@@ -40,7 +51,7 @@ class Operation(Lease):
         elif host.is_ready:
             self.on_ready()
 
-    async def answer(self, kind: Any) -> Any:
+    async def result(self, kind: Any) -> Any:
         """Of this type. Raises HostFailed."""
         try:
             async with asyncio.timeout(answer_s_max):
@@ -54,17 +65,13 @@ class Operation(Lease):
                 if self.host.is_ready
                 else "has found no place among the hosts of this node"
             )
-            raise HostFailed(
-                f"{self.host.purpose.pin} {why} within {answer_s_max:g} s", code="timeout"
-            ) from None
+            raise HostFailed(f"{self.host.key.pin} {why} within {answer_s_max:g} s", code="timeout") from None
         except msgspec.ValidationError as error:
-            raise HostFailed(
-                f"{self.host.purpose.pin} has answered wrongly: {error}", retryable=False
-            ) from None
+            raise HostFailed(f"{self.host.key.pin} has answered wrongly: {error}", retryable=False) from None
         finally:
-            self.give_up()
+            self.abandon()
 
-    def give_up(self) -> None:
+    def abandon(self) -> None:
         """Nobody waits for it any more."""
         if self.is_running:
             self.stop(_CLOSING_S)
@@ -72,13 +79,13 @@ class Operation(Lease):
             self._end(None)
 
     def on_ready(self) -> None:
-        self.begin(wire.DO, self._body)
+        self.start_call(wire.DO, self._body)
 
     def on_frame(self, kind: int, body: bytes) -> None:
         if kind == wire.SAY:
             raise ValueError("nothing is said to this")
         self._value = unpack(body)
-        self._end(None if kind == wire.RESULT else self.showing.failed(body))
+        self._end(None if kind == wire.RESULT else self.output_filter.decode_failure(body))
 
     def on_gone(self, error: HostFailed, *, was_running: bool) -> None:
         self._end(error)
@@ -87,39 +94,50 @@ class Operation(Lease):
         self._error = self._error or error
         self._ended.set()
         self.release()
-        if self.visit is not None:
-            self.visit.end()
+        if self.access_session is not None:
+            self.access_session.end()
 
 
-class HostReading(Operation):
+class HostTriggerReader(HostOperation):
     """See `terms.Reading`."""
 
     def __init__(
-        self, host: Host, visit: Visit, opened: Opened | None, source: Source, wanted: Wanted
+        self,
+        host: PackageHost,
+        session: AccessSession,
+        opened: DecryptedConnection | None,
+        source: PackageTrigger,
+        options: TriggerReadOptions,
     ) -> None:
-        self._come: list[Read] = []
+        self._received: list[TriggerItem] = []
         self._changed = asyncio.Event()
-        self._room = wanted.context.prefetch
+        self._credits = options.context.prefetch
         self._fields = source.fields
         self._is_at_end = False
-        arguments = source.trigger, source.fields, wanted.partition, wanted.position, asdict(wanted.context)
-        super().__init__(host, visit, opened, "read", *arguments)
+        arguments = (
+            source.trigger,
+            source.fields,
+            options.partition,
+            options.position,
+            asdict(options.context),
+        )
+        super().__init__(host, session, opened, "read", *arguments)
 
-    async def take(self) -> list[Read]:
-        while not self._come and not self._is_at_end:
+    async def take(self) -> list[TriggerItem]:
+        while not self._received and not self._is_at_end:
             if self._error is not None:
                 raise self._error
             self._changed.clear()
             await self._changed.wait()
-        taken, self._come = self._come, []
+        taken, self._received = self._received, []
         return taken
 
     async def acknowledge(self, count: int) -> None:
-        self._room += count
-        asked = Operation(self.host, None, None, "acknowledge", self.number, count)
-        asked.showing = self.showing
+        self._credits += count
+        operation = HostOperation(self.host, None, None, "acknowledge", self.number, count)
+        operation.output_filter = self.output_filter
         try:
-            await asked.answer(None)
+            await operation.result(None)
         except HostFailed as error:
             raise self._error or HostFailed(error.message, code=error.code) from None
 
@@ -130,7 +148,7 @@ class HostReading(Operation):
 
     async def close(self) -> None:
         """Waits a moment for the trigger to let go of its server."""
-        self.give_up()
+        self.abandon()
         try:
             async with asyncio.timeout(self.host.owner.settings.host_stop_grace_s):
                 await self._ended.wait()
@@ -142,12 +160,12 @@ class HostReading(Operation):
             super().on_frame(kind, body)
         elif body == b"null":
             self._is_at_end = self._error is None
-        elif self._room <= 0:
+        elif self._credits <= 0:
             raise ValueError("more events than there is room for")
         elif self._error is None:
-            self._room -= 1
+            self._credits -= 1
             try:
-                self._come.append(self._read(body))
+                self._received.append(self._read(body))
             except HostFailed as error:
                 self.fail(error)
         self._changed.set()
@@ -156,17 +174,21 @@ class HostReading(Operation):
         super()._end(error or HostFailed("the trigger is closed"))
         self._changed.set()
 
-    def _read(self, body: bytes) -> Read:
-        is_message, value, position, id, redelivered, behind, problem = msgspec.convert(unpack(body), Read)
+    def _read(self, body: bytes) -> TriggerItem:
+        is_message, value, position, id, redelivered, behind, problem = msgspec.convert(
+            unpack(body), TriggerItem
+        )
         try:
             value = from_result(value, "the message")
         except StepFailed as error:
             value, problem = None, str(error)
-        redactor = self.showing.of_data(body)
+        redactor = self.output_filter.redactor_for(body)
         if redactor.may_be_in(body) or b"\\\\" in body:  # what a text has escaped is escaped twice here
-            self.showing.check_kept("a position", position or "", self._fields)
+            self.output_filter.check_storable("a position", position or "", self._fields)
             if id and redactor.text(id) != id:
                 id = sha256(id.encode()).hexdigest()
             value = codec.decode(redactor.value(codec.encode(value)))
-        problem = problem and self.showing.text(problem)
-        return Read(is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem)
+        problem = problem and self.output_filter.text(problem)
+        return TriggerItem(
+            is_message, value, position, id, redelivered, behind and min(behind, 2**53), problem
+        )

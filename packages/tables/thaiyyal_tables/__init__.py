@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from itertools import takewhile
 from typing import Any, Literal, NotRequired, TypedDict
 
+from node.language.v2.formats.cells import ResultTooLarge
+from node.language.v2.formats.tables import TableOptions
 from thaiyyal import File, step_type
 from thaiyyal_kit.bounds import Room, invalid, result_bytes_max, rows_max, too_large
 from thaiyyal_kit.files import what_was_read
 from thaiyyal_tables import reading, writing
-from workflow.level2.formats.cells import ResultTooLarge
-from workflow.level2.formats.tables import TableOptions
 
 log = logging.getLogger(__name__)
 

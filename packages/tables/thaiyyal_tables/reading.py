@@ -19,21 +19,21 @@ from python_calamine import (
     SheetVisibleEnum,
 )
 
+from node.language.v2.formats.csv_reading import read_csv_table
+from node.language.v2.formats.encodings import text_of
+from node.language.v2.formats.excel import is_excel, read_sheet
+from node.language.v2.formats.parsing import named_delimiter, strip_bom_and_fence
+from node.language.v2.formats.table_storage import ColumnarTable
+from node.language.v2.formats.tables import InvalidTable, TableOptions
+from node.language.values import Bytes
 from thaiyyal_tables.survey import check_extent, check_size, misread_cells
-from workflow.level2.formats.csv_reading import read_csv_table
-from workflow.level2.formats.encodings import text_of
-from workflow.level2.formats.excel import is_excel, read_sheet
-from workflow.level2.formats.parsing import bare, named_delimiter
-from workflow.level2.formats.table_storage import Table
-from workflow.level2.formats.tables import TableOptions, TableWrong
-from workflow.values import Bytes
 
 _DAMAGED: Final = (CalamineError, zipfile.BadZipFile, zlib.error, EOFError, SyntaxError, NotImplementedError)
 
 
 def table(
     file: object, options: TableOptions, sheet: str | None, delimiter: str | None, encoding: str | None
-) -> Table:
+) -> ColumnarTable:
     """Read the table in a file or a text. Raises ValueError or ResultTooLarge."""
     if isinstance(file, bytes):
         typed = Bytes(bytes(file), getattr(file, "type", None))
@@ -42,8 +42,10 @@ def table(
                 return read_sheet(sheets, options, sheet)
         file = text_of(typed, encoding)
     if not isinstance(file, str):
-        raise TableWrong("the input is neither a file nor a text")
-    return read_csv_table(bare(file), options, delimiter=named_delimiter(delimiter) if delimiter else None)
+        raise InvalidTable("the input is neither a file nor a text")
+    return read_csv_table(
+        strip_bom_and_fence(file), options, delimiter=named_delimiter(delimiter) if delimiter else None
+    )
 
 
 class Sheet:
@@ -75,7 +77,7 @@ class Sheet:
 def sheets_of(file: object) -> Iterator[list[Sheet]]:
     """Raises ValueError, also for damage that shows within it."""
     if not isinstance(file, bytes):
-        raise TableWrong("the input is no file")
+        raise InvalidTable("the input is no file")
     try:
         check_size(file)
         with CalamineWorkbook.from_filelike(io.BytesIO(file)) as book:
@@ -85,10 +87,12 @@ def sheets_of(file: object) -> Iterator[list[Sheet]]:
                 if each.typ == SheetTypeEnum.WorkSheet
             ]
     except PasswordError:
-        raise TableWrong("it has a password: save it without one") from None
+        raise InvalidTable("it has a password: save it without one") from None
     except BaseException as error:
         if (
             isinstance(error, _DAMAGED) or type(error).__name__ == "PanicException"
         ):  # of Rust; no module has it
-            raise TableWrong(f"it is no workbook, a damaged one, or one with a password ({error})") from None
+            raise InvalidTable(
+                f"it is no workbook, a damaged one, or one with a password ({error})"
+            ) from None
         raise

@@ -12,8 +12,8 @@ from typing import Final
 
 from defusedxml.ElementTree import fromstring
 
-from workflow.level2.formats.excel import unpacked_bytes_max
-from workflow.level2.formats.tables import TableWrong
+from node.language.v2.formats.excel import unpacked_bytes_max
+from node.language.v2.formats.tables import InvalidTable
 
 cells_max: Final = 5_000_000  # from A1 to a sheet's last row and column
 
@@ -31,12 +31,14 @@ def check_size(file: bytes) -> None:
         with zipfile.ZipFile(io.BytesIO(file)) as parts:
             unpacked = sum(part.file_size for part in parts.infolist())
         if unpacked > unpacked_bytes_max:
-            raise TableWrong(f"the file unfolds to {unpacked} bytes, over the limit of {unpacked_bytes_max}")
+            raise InvalidTable(
+                f"the file unfolds to {unpacked} bytes, over the limit of {unpacked_bytes_max}"
+            )
 
 
 def check_extent(sheet: str, height: int, width: int) -> None:
     if height * width > cells_max:
-        raise TableWrong(
+        raise InvalidTable(
             f"the sheet {sheet!r} reaches to line {height:,} and column {width:,}, more than {cells_max:,} cells: "
             "divide it, or delete what stands far from the table"
         )

@@ -14,13 +14,13 @@ from typing import Any, Final
 import xlsxwriter
 from xlsxwriter.exceptions import XlsxInputError
 
+from node.language.v2.expressions.operators import json_text, scalar_text
+from node.language.v2.formats.csv_writing import write_table
+from node.language.v2.formats.excel import FILE_TYPE
+from node.language.v2.formats.formatting import table_of
+from node.language.v2.formats.parsing import named_delimiter
+from node.language.values import Bytes, Value, from_json
 from thaiyyal import File
-from workflow.level2.formats.csv_writing import write_table
-from workflow.level2.formats.excel import FILE_TYPE
-from workflow.level2.formats.formatting import table_of
-from workflow.level2.formats.parsing import named_delimiter
-from workflow.level2.operators import json_text, scalar_text
-from workflow.values import Bytes, Value, from_json
 
 cells_max: Final = 2_000_000  # of one file
 sheets_max: Final = 1000

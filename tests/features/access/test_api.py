@@ -13,17 +13,17 @@ from typing import Any
 import aiohttp
 import pytest
 
-from node.api.authentication import Authenticator, Grants
-from node.api.entrance import FAILED_LOGINS_PER_S_MAX
-from node.api.local_access import LocalCredential
-from node.api.rates import Rates
+from node.api.auth.authentication import AuthenticatedIdentity, Authenticator
+from node.api.auth.local_access import LocalCredential
+from node.api.auth.rate_limits import CallerRateLimiter
+from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
 from node.api.router import Route
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission
 from node.caller import current_caller
 from node.coordinator.operations import BreakerView
-from node.coordinator.state.api_tokens import ApiToken, new_secret
+from node.coordinator.state.auth.api_tokens import ApiToken, new_secret
 from node.errors import Unavailable
-from node.features.queues.questions import ListBreakers
-from node.rights.permissions import ROLES, RULES, Permission
+from node.features.queues.queries import ListBreakers
 from tests.api_server import Served, serve
 from tests.embedded_node import Tenant, embedded_node
 from tests.transcripts import transcribed
@@ -128,7 +128,7 @@ async def test_every_route_lets_in_the_roles_of_the_table_and_no_others(
     token = tokens.text_of(role, "*" if everywhere else "acme")
     for route in guarded.api.router.routes:
         is_sent_along = route.name in ("startTrial", "trySample")  # who starts that writes it, too
-        rule = RULES[Permission.WRITE if is_sent_along else route.permission]
+        rule = PERMISSION_REQUIREMENTS[Permission.WRITE if is_sent_along else route.permission]
         wanted = rule.role is None or (
             ROLES.index(role) >= ROLES.index(rule.role) and (everywhere or not rule.everywhere)
         )
@@ -167,7 +167,7 @@ async def test_what_a_client_says_of_its_address_is_not_believed(guarded: Served
 async def test_wrong_tokens_are_told_to_slow_down_and_lock_nobody_out(
     guarded: Served, tokens: Tokens
 ) -> None:
-    guarded.api.entrance._rates = Rates(lambda: 0.0)
+    guarded.api.guard._rate_limiter = CallerRateLimiter(lambda: 0.0)
     answers = [await ask(guarded, new_secret().text) for _ in range(3 * int(FAILED_LOGINS_PER_S_MAX))]
     assert (answers[0][0], answers[-1][0], answers[-1][1]["limit"]) == (401, 429, "failed_logins_per_s_max")
     assert (await ask(guarded, tokens.text_of("viewer")))[0] == 200
@@ -233,8 +233,8 @@ async def test_what_is_no_bearer_token_is_a_401(guarded: Served, header: str) ->
 
 
 async def test_a_credential_of_16_kib_lets_in_and_a_longer_one_is_told_the_limit(tenant: Tenant) -> None:
-    async def company(token: str) -> Grants:
-        return Grants(f"jwt:{len(token)}", "jwt", {"acme": "viewer"})
+    async def company(token: str) -> AuthenticatedIdentity:
+        return AuthenticatedIdentity(f"jwt:{len(token)}", "jwt", {"acme": "viewer"})
 
     async with serve(tenant, authenticator=Authenticator(jwt=company)) as served:
         token = "e.y." + "J" * (16 * 1024 - 4)
@@ -246,7 +246,7 @@ async def test_a_credential_of_16_kib_lets_in_and_a_longer_one_is_told_the_limit
 
 
 async def test_an_issuer_that_is_down_is_a_503_that_says_when_to_come_back(tenant: Tenant) -> None:
-    async def company(token: str) -> Grants:
+    async def company(token: str) -> AuthenticatedIdentity:
         raise Unavailable("the keys cannot be had", retry_after_s=8.2)
 
     async with (
@@ -297,7 +297,7 @@ async def test_requests_that_meet_a_restart_together_all_find_the_new_credential
         host, _, port = served.address.removeprefix("http://").partition(":")
         old.publish(tmp_path, url=served.address, host=host, port=int(port))
         async with Client(served.address) as client:
-            client._connection._ways.to(served.address)
+            client._connection._endpoints.to(served.address)
             new.publish(tmp_path, url=served.address, host=host, port=int(port))
             pages = await asyncio.gather(*(client.list() for _ in range(20)))
     assert len(pages) == 20
@@ -393,8 +393,8 @@ async def test_static_files_are_those_of_the_console_and_no_others(guarded: Serv
 async def test_a_stream_that_cannot_be_checked_ends_after_a_long_outage(
     guarded: Served, tokens: Tokens, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.api.server.STREAM_LOGIN_S", 0.0)
-    monkeypatch.setattr("node.api.entrance.CUT_OFF_S_MAX", 0.0)
+    monkeypatch.setattr("node.api.server.STREAM_REAUTHORIZE_S", 0.0)
+    monkeypatch.setattr("node.api.auth.request_guard.CUT_OFF_S_MAX", 0.0)
     headers = {"Authorization": f"Bearer {tokens.text_of('viewer')}"}
     async with guarded.http.get("/v1/changes", headers=headers) as response:
         assert await response.content.readline() == b"retry: 1000\n"
@@ -407,7 +407,7 @@ async def test_a_stream_that_cannot_be_checked_ends_after_a_long_outage(
 async def test_a_stream_ends_when_its_login_does(
     guarded: Served, tokens: Tokens, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.api.server.STREAM_LOGIN_S", 0.0)
+    monkeypatch.setattr("node.api.server.STREAM_REAUTHORIZE_S", 0.0)
     headers = {"Authorization": f"Bearer {tokens.text_of('viewer')}"}
     async with guarded.http.get("/v1/changes", headers=headers) as response:
         assert await response.content.readline() == b"retry: 1000\n"

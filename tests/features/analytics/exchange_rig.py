@@ -10,12 +10,12 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.features.analytics.exchange.importing import convert
+from node.features.analytics.exchange.xes_import import convert_xes
 from node.features.analytics.process.engine import connect
-from node.features.analytics.process.tables import Tables
-from node.features.analytics.schema import ExecutionRow, Rows, StepRow, WaitRow
-from node.features.analytics.store.numbers import Numbers
-from node.features.analytics.store.writing import Written, put_in_place
+from node.features.analytics.process.tables import AnalyticsViews
+from node.features.analytics.schema import ExecutionRow, RowBatch, StepRow, WaitRow
+from node.features.analytics.store.number_set import ExecutionNumberSet
+from node.features.analytics.store.part_writer import StagedPart, move_into_place
 
 REPAIRS = Path(__file__).with_name("repairs.xes")
 OTHERS = Path(__file__).resolve().parents[3] / "build/tools/pm4py/bin/python"
@@ -50,17 +50,17 @@ def imported(tmp_path, content):
         work.mkdir()
         file.write_bytes(content.encode() if isinstance(content, str) else content)
         with contextlib.closing(connect()) as connection:
-            converted = convert(
-                Tables(connection, work, [], now=0), file, tenant="t", workflow="log/x", id="1"
+            converted = convert_xes(
+                AnalyticsViews(connection, work, [], now=0), file, tenant="t", workflow="log/x", id="1"
             )
-        put_in_place(Written(converted.part, Numbers(), [], work))
+        move_into_place(StagedPart(converted.part, ExecutionNumberSet(), [], work))
         with contextlib.closing(connect()) as connection:
-            yield converted, Tables(connection, work, [converted.part], now=0)
+            yield converted, AnalyticsViews(connection, work, [converted.part], now=0)
 
 
 def shop():
     """Three orders on three days, each with a child that it waits for and one that it does not; and a trial."""
-    rows = Rows()
+    rows = RowBatch()
 
     def add(id, workflow, day, steps, kind="run", **more):
         began = BEGIN_US + day * DAY_US

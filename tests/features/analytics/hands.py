@@ -46,7 +46,7 @@ def processes(node, kind):
     found = []
     for pid in children_of(node.pid):
         try:
-            if f"serving\0{kind}\0" in Path(f"/proc/{pid}/cmdline").read_text():
+            if f"server\0{kind}\0" in Path(f"/proc/{pid}/cmdline").read_text():
                 found.append(pid)
         except OSError:
             continue

@@ -10,10 +10,10 @@ from pathlib import Path
 from node.coordinator.run import commands as c
 from node.coordinator.state.state import encode_execution
 from node.features.analytics.process.engine import connect
-from node.features.analytics.process.tables import Tables
-from node.features.analytics.store import chores
-from node.features.analytics.store.catalog import Catalog
-from node.features.analytics.store.keeper import Keeper
+from node.features.analytics.process.tables import AnalyticsViews
+from node.features.analytics.store import jobs
+from node.features.analytics.store.catalog import PartCatalog
+from node.features.analytics.store.ingester import AnalyticsIngester
 from tests.unit.coordinator.plans import done, failed
 from tests.unit.coordinator.test_history_copy import PLAN, Source
 
@@ -28,14 +28,14 @@ class Voter(Source):
         self.history = directory / "history.db"
         self.folder = directory / "analytics"
         self.folder.mkdir()
-        self.keeper = Keeper()
+        self.keeper = AnalyticsIngester()
         self.cluster_id = "one"
         self.unread_before = math.inf
         self.history_until = 0.0
-        self.said: list[chores.Said] = []
+        self.said: list[jobs.IngesterLogMessage] = []
         self.fails_with = failed(code="declined")
         if notes:
-            self.stores.note_untaken(is_new=True)
+            self.stores.track_analytics_backlog(is_new=True)
 
     def run(self, id, *, after=1.0, fails=False, **fields):
         """One execution, which is not flushed yet."""
@@ -54,7 +54,7 @@ class Voter(Source):
 
     def do(self, chore):
         settings = self.settings
-        bounds = chores.Bounds(
+        bounds = jobs.IngesterContext(
             self.cluster_id,
             str(self.history),
             self.machine.now,
@@ -64,37 +64,37 @@ class Voter(Source):
             self.history_until,
         )
         with self._working() as work:
-            done = self.keeper.do(chore, bounds, work)
-        self.said += done.said
+            done = self.keeper.run_job(chore, bounds, work)
+        self.said += done.log_messages
         return done
 
     async def take(self):
         """All that is to be taken over, as a node has it done."""
         await self.flush()
-        while backlog := self.stores.untaken:
-            done = self.do(chores.TakeOver(backlog.older_below, backlog.lost))
-            await self.stores.release_taken(done.value)
+        while backlog := self.stores.analytics_backlog:
+            done = self.do(jobs.IngestBatch(backlog.older_below, backlog.lost))
+            await self.stores.release_ingested(done.value)
             if done.wants_history:
-                await self.stores.take_all_again()
-                self.do(chores.Settle(has_looked=True))
+                await self.stores.reingest_all()
+                self.do(jobs.RecordRecovery(has_looked=True))
 
     def restart_keeper(self):
         self.keeper.close()
-        self.keeper = Keeper()
+        self.keeper = AnalyticsIngester()
 
     def look(self, read):
-        with Catalog.read(self.folder) as catalog:
+        with PartCatalog.read(self.folder) as catalog:
             return read(catalog)
 
     def parts(self):
-        return self.look(Catalog.parts)
+        return self.look(PartCatalog.parts)
 
     def files(self):
         return sorted(self.folder.glob("tables/*/*/*"))
 
     def sql(self, sql):
         with self._working() as work, contextlib.closing(connect()) as connection:
-            return Tables(connection, work, self.parts(), now=self.machine.now).rows(sql)
+            return AnalyticsViews(connection, work, self.parts(), now=self.machine.now).rows(sql)
 
     def ids(self):
         return [id for (id,) in self.sql("SELECT id FROM executions ORDER BY number")]
@@ -107,7 +107,7 @@ class Voter(Source):
             shutil.copy(other.folder / part.path(file.table), copy)
         if spoil:
             spoil(copy / part.file_name("steps"))
-        return self.do(chores.Adopt(part, "copy")).value
+        return self.do(jobs.AdoptPart(part, "copy")).value
 
     @contextlib.contextmanager
     def _working(self):

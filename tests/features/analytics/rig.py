@@ -5,13 +5,13 @@ from collections import defaultdict
 from pathlib import Path
 
 from node.features.analytics.process.engine import connect
-from node.features.analytics.process.tables import Tables
-from node.features.analytics.schema import Rows, day_of
-from node.features.analytics.store.writing import put_in_place, write_rows
+from node.features.analytics.process.tables import AnalyticsViews
+from node.features.analytics.schema import RowBatch, day_of
+from node.features.analytics.store.part_writer import move_into_place, write_rows
 
 
 def by_tenant_and_day(rows):
-    found = defaultdict(Rows)
+    found = defaultdict(RowBatch)
     for row in rows.executions:
         found[row.tenant, day_of(row.ended_at / 1e6)].executions.append(row)
     for name in ("steps", "waits"):
@@ -26,7 +26,7 @@ def write_parts(rows):
     with contextlib.closing(connect()) as connection:
         written = [write_rows(connection, Path("work"), some) for some in by_tenant_and_day(rows)]
     for each in written:
-        put_in_place(each)
+        move_into_place(each)
     return [each.part for each in written]
 
 
@@ -35,4 +35,4 @@ def tables_with(folder, rows, *, now=0.0, tenant=None, workflows=None):
     """What an inquiry gets. The working directory is `folder` meanwhile."""
     with contextlib.chdir(folder), contextlib.closing(connect()) as connection:
         parts = [part for part in write_parts(rows) if tenant in (None, part.tenant)]
-        yield Tables(connection, Path("work"), parts, now=now, workflows=workflows)
+        yield AnalyticsViews(connection, Path("work"), parts, now=now, workflows=workflows)

@@ -9,10 +9,15 @@ import random
 import pytest
 
 from node.errors import TooLarge
-from node.features.analytics.insights import anomalies, unusual
-from node.features.analytics.insights.inquiries import FindAnomalies
-from node.features.analytics.insights.unusual import QUANTILES, WEEK_HOURS, Hour, Release
-from node.features.analytics.schema import Rows
+from node.features.analytics.insights import anomalies, outlier_detection
+from node.features.analytics.insights.analytics_queries import FindAnomalies
+from node.features.analytics.insights.outlier_detection import (
+    QUANTILES,
+    WEEK_HOURS,
+    HourlyStepStats,
+    SuspectedRelease,
+)
+from node.features.analytics.schema import RowBatch
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 
@@ -22,7 +27,7 @@ HOUR_S, WEEK_S = 3600, 7 * 86_400
 def test_bad_hours_are_found_with_their_numbers_their_slowest_and_the_release_before_them(
     tmp_path, monkeypatch
 ):
-    rows, chance = Rows(), random.Random(8)
+    rows, chance = RowBatch(), random.Random(8)
     for week in range(-3, 1):
         for hour in range(8, 16):
             for at in range(49 if (week, hour) == (0, 14) else 60):
@@ -62,7 +67,7 @@ def test_bad_hours_are_found_with_their_numbers_their_slowest_and_the_release_be
     assert [slow.worst.hour - hour for hour, _, _ in slow.worst.before] == [504, 336, 168]
     of_hour = [r for r in rows.steps if r.step == "pay" and r.ended_at // 10**6 // HOUR_S == slow.worst.hour]
     assert slow.slowest == [(r.execution_id, r.ran_s) for r in sorted(of_hour, key=lambda r: -r.ran_s)[:5]]
-    assert slow.release == Release(4, 3, MONDAY + 10 * HOUR_S)
+    assert slow.release == SuspectedRelease(4, 3, MONDAY + 10 * HOUR_S)
     assert (failing.step, failing.measure, failing.worst.value, failing.release) == (
         "mail",
         "failures",
@@ -87,16 +92,21 @@ def hour_of(chance, shape, failures, *, slower=1.0):
     swing, draw = STEADY[shape]
     factor = slower * chance.lognormvariate(0, swing)
     times = sorted(factor * draw(chance) for _ in range(50))
-    return Hour(
+    return HourlyStepStats(
         50, [times[round(q * 49)] for q in QUANTILES], 50, sum(chance.random() < failures for _ in times)
     )
 
 
 def alarms_in(hours, judged):
-    swing = unusual.weekly_swing(hours)
-    weeks = {at: unusual.weeks_before(at, hours) for at in judged}
-    slow = sum(unusual.slow(at, hour, weeks[at], swing) is not None for at, hour in judged.items())
-    return slow, sum(unusual.failing(at, hour, weeks[at]) is not None for at, hour in judged.items())
+    swing = outlier_detection.weekly_variation(hours)
+    weeks = {at: outlier_detection.weeks_before(at, hours) for at in judged}
+    slow = sum(
+        outlier_detection.detect_slowdown(at, hour, weeks[at], swing) is not None
+        for at, hour in judged.items()
+    )
+    return slow, sum(
+        outlier_detection.detect_failure_spike(at, hour, weeks[at]) is not None for at, hour in judged.items()
+    )
 
 
 @pytest.mark.parametrize(("shape", "failures"), list(zip(STEADY, (0.0, 0.01, 0.05, 0.3), strict=True)))
@@ -139,4 +149,4 @@ def test_nine_of_ten_bad_hours_are_found(shape, slower):
 )
 def test_a_change_of_version_is_named_if_it_came_shortly_before(versions, release):
     hours = {hour: {version: (n, 0.0) for version, n in counts.items()} for hour, counts in versions.items()}
-    assert unusual.release_before(10, hours) == (release and Release(*release, 0.0))
+    assert outlier_detection.release_before(10, hours) == (release and SuspectedRelease(*release, 0.0))

@@ -274,7 +274,7 @@ def test_a_dashboard_runs_its_panels_and_one_that_is_refused_costs_no_other(anal
 
 
 def test_the_client_has_lists_whole(served, orders, monkeypatch):
-    monkeypatch.setattr("thaiyyal.analytics._PAGE", "1")
+    monkeypatch.setattr("thaiyyal.api.analytics.queries._PAGE_SIZE", "1")
     with served.client() as client:
         for name in "ab":
             client.analytics.put_query(name, "select 1")

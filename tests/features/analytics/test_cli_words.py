@@ -7,17 +7,17 @@ from datetime import UTC, datetime
 
 import pytest
 
-from cli.analytics.asking import tell_freshness
+from cli.analytics.common import print_freshness
 from cli.analytics.comparison import print_comparison
-from cli.analytics.health import Heard, findings
+from cli.analytics.formatting import seconds_text, share_text
+from cli.analytics.health import AnalyticsHealth, findings
 from cli.analytics.insights import path_text, print_anomalies
-from cli.analytics.showing import seconds_text, share_text
-from node.features.analytics.insights import shown
-from node.features.analytics.insights.anomalies import Anomalies, Anomaly
-from node.features.analytics.insights.comparison import comparison
-from node.features.analytics.insights.scope import Scope
-from node.features.analytics.insights.unusual import Finding, Release
-from node.features.analytics.schema import Rows
+from node.features.analytics.insights import responses
+from node.features.analytics.insights.anomalies import Anomaly, AnomalyReport
+from node.features.analytics.insights.comparison import compare_scopes
+from node.features.analytics.insights.outlier_detection import OutlierHour, SuspectedRelease
+from node.features.analytics.insights.scope import InsightScope
+from node.features.analytics.schema import RowBatch
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 from tests.transcripts import transcribed
@@ -41,13 +41,18 @@ GOAL = {
 
 def compared(folder, capsys, before, after):
     """The lines of `compare` for two weeks, each of executions with such steps."""
-    rows, chance, week = Rows(), random.Random(1), 7 * 86400
+    rows, chance, week = RowBatch(), random.Random(1), 7 * 86400
     for since, steps in ((MONDAY, before), (MONDAY + week, after)):
         for at in range(200):
             add(rows, since + at, [(step, s * chance.uniform(0.9, 1.1), *more) for step, s, *more in steps])
-    a, b = Scope("order", MONDAY, MONDAY + week), Scope("order", MONDAY + week, MONDAY + 2 * week)
+    a, b = (
+        InsightScope("order", MONDAY, MONDAY + week),
+        InsightScope("order", MONDAY + week, MONDAY + 2 * week),
+    )
     with tables_with(folder, rows) as tables:
-        print_comparison(shown.rounded(shown.comparison_object(comparison(tables, a, b), a, b)))
+        print_comparison(
+            responses.round_floats(responses.comparison_object(compare_scopes(tables, a, b), a, b))
+        )
     return capsys.readouterr().out.partition("\n\n")[0].splitlines()
 
 
@@ -97,7 +102,7 @@ def test_figures_have_three_digits_and_a_share_is_never_rounded_to_all():
 
 @pytest.mark.parametrize("as_json", [False, True])
 def test_a_gap_is_named_whatever_the_form_of_the_answer(capsys, as_json):
-    tell_freshness("2026-12-30T11:59:58Z", [GAP], as_json=as_json)
+    print_freshness("2026-12-30T11:59:58Z", [GAP], as_json=as_json)
     out, err = capsys.readouterr()
     assert out == ""
     assert err.splitlines()[-1] == transcribed("2026-12-29T08:00:00Z", "2026-12-29T09:00:00Z")
@@ -105,8 +110,8 @@ def test_a_gap_is_named_whatever_the_form_of_the_answer(capsys, as_json):
 
 def test_doctor_says_nothing_of_tables_that_are_well_nor_of_a_voter_that_cannot_have_any():
     earlier = {**VOTER, "node": "n2", "is_heard": False, "complete_until": None, "problem": "no such method"}
-    assert findings(Heard([VOTER, earlier]), NOW, ["n1"]) == []
-    [found] = findings(Heard([VOTER, earlier]), NOW, ["n1", "n2"])
+    assert findings(AnalyticsHealth([VOTER, earlier]), NOW, ["n1"]) == []
+    [found] = findings(AnalyticsHealth([VOTER, earlier]), NOW, ["n1", "n2"])
     assert found.text == transcribed("n2")
 
 
@@ -127,28 +132,34 @@ def test_doctor_says_nothing_of_tables_that_are_well_nor_of_a_voter_that_cannot_
     ],
 )
 def test_doctor_names_what_is_wrong_with_tables_and_what_to_do(fields, verdict, text):
-    [found] = findings(Heard([{**VOTER, **fields}]), NOW, ["n1"])
+    [found] = findings(AnalyticsHealth([{**VOTER, **fields}]), NOW, ["n1"])
     assert (found.check, found.verdict, bool(found.what_to_do)) == ("analytics", verdict, True)
     assert found.text == text
 
 
 def test_doctor_names_a_breach_that_nobody_is_told_of_while_it_lasts():
     breach = {"until": None, "problem": "the quota is used up"}
-    burns, untold = findings(Heard(goals=[{**GOAL, "burning": True, "breach": breach}]), NOW, [])
+    burns, untold = findings(AnalyticsHealth(slos=[{**GOAL, "burning": True, "breach": breach}]), NOW, [])
     assert burns.what_to_do == transcribed("THAIYYAL_TENANT=shop", "quick")
     assert untold.text == transcribed("shop/quick", "tell", "quota")
-    [well] = findings(Heard(goals=[{**GOAL, "breach": {**breach, "until": "2026-12-30T10:00:00Z"}}]), NOW, [])
+    [well] = findings(
+        AnalyticsHealth(slos=[{**GOAL, "breach": {**breach, "until": "2026-12-30T10:00:00Z"}}]), NOW, []
+    )
     assert well.verdict == "ok"
-    [spent] = findings(Heard(goals=[{**GOAL, "standing": {**GOAL["standing"], "budget_left": -1}}]), NOW, [])
+    [spent] = findings(
+        AnalyticsHealth(slos=[{**GOAL, "standing": {**GOAL["standing"], "budget_left": -1}}]), NOW, []
+    )
     assert spent.text == transcribed()
 
 
 def test_an_anomaly_has_its_numbers_and_without_a_past_none_is_denied(capsys):
-    worst = Finding(500_000, 1200, 2.5, 0.5, 0.02, [(499_496, 0.48, 990)])
-    slow = Anomaly("order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x1", 9.0)], Release(4, 3, 1.8e9))
-    print_anomalies(shown.anomalies_object(Anomalies([slow], 1, 168, 0)))
+    worst = OutlierHour(500_000, 1200, 2.5, 0.5, 0.02, [(499_496, 0.48, 990)])
+    slow = Anomaly(
+        "order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x1", 9.0)], SuspectedRelease(4, 3, 1.8e9)
+    )
+    print_anomalies(responses.anomalies_object(AnomalyReport([slow], 1, 168, 0)))
     title, numbers, slowest = capsys.readouterr().out.splitlines()
     assert title == transcribed("order", "pay", "2027-01-15 08:00", "2027-01-15 09:00")
     assert (numbers, slowest) == (transcribed("4"), "  x1  9 s")
-    print_anomalies(shown.anomalies_object(Anomalies([], 0, 0, 5)))
+    print_anomalies(responses.anomalies_object(AnomalyReport([], 0, 0, 5)))
     assert capsys.readouterr().err == transcribed()

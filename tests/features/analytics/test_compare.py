@@ -9,14 +9,21 @@ from datetime import UTC, datetime
 
 import pytest
 
-from node.api.problems import ApiError
-from node.features.analytics.insights import intervals
-from node.features.analytics.insights.inquiries import CompareSides
-from node.features.analytics.insights.intervals import Between, Estimate
-from node.features.analytics.insights.periods import period_named
-from node.features.analytics.insights.scope import Scope
-from node.features.analytics.insights.split import GROUPS, Side, Sums, parts_of_step, split, steps_compared
-from node.features.analytics.schema import Rows
+from node.api.responses.problems import ApiError
+from node.features.analytics.insights import confidence_intervals
+from node.features.analytics.insights.analytics_queries import CompareScopes
+from node.features.analytics.insights.confidence_intervals import ConfidenceInterval, SampleEstimate
+from node.features.analytics.insights.decomposition import (
+    GROUPS,
+    ComparisonSide,
+    StepSums,
+    compare_steps,
+    decompose_difference,
+    decompose_step,
+)
+from node.features.analytics.insights.periods import parse_named_period
+from node.features.analytics.insights.scope import InsightScope
+from node.features.analytics.schema import RowBatch
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 
@@ -32,7 +39,7 @@ DURATIONS = {
 @pytest.fixture(scope="module")
 def compared(tmp_path_factory):
     """Version 2 has more big orders than 1; 3 has slower items; 4 is like 1; 5 is rare; 6 has a further step."""
-    rows, chance = Rows(), random.Random(4)
+    rows, chance = RowBatch(), random.Random(4)
     for version, count, big, pace in [
         (1, 400, 0.1, 1),
         (2, 400, 0.5, 1),
@@ -55,7 +62,9 @@ def compared(tmp_path_factory):
             )
     with tables_with(tmp_path_factory.mktemp("compared"), rows) as tables:
         return {
-            version: CompareSides(Scope("order", version=1), Scope("order", version=version)).answer(tables)
+            version: CompareScopes(
+                InsightScope("order", version=1), InsightScope("order", version=version)
+            ).answer(tables)
             for version in range(2, 8)
         }
 
@@ -112,35 +121,39 @@ def test_a_new_step_is_neither_a_slower_one_nor_the_mix_and_the_parts_add_up(com
 @pytest.mark.parametrize(
     ("b", "parts"),
     [
-        (Sums(10, 10, 20, 20, 4), (2, 0)),  # ten items side by side, each twice as slow
-        (Sums(40, 40, 40, 40, 3), (0, 1)),  # more of them, so that the last one comes later
-        (Sums(20, 10, 20, 30, 6), (4, 0)),  # each is tried twice
-        (Sums(20, 20, 40, 40, 8), (3, 3)),
-        (Sums(10, 10, 0, 0, 0), (-2, 0)),
+        (StepSums(10, 10, 20, 20, 4), (2, 0)),  # ten items side by side, each twice as slow
+        (StepSums(40, 40, 40, 40, 3), (0, 1)),  # more of them, so that the last one comes later
+        (StepSums(20, 10, 20, 30, 6), (4, 0)),  # each is tried twice
+        (StepSums(20, 20, 40, 40, 8), (3, 3)),
+        (StepSums(10, 10, 0, 0, 0), (-2, 0)),
     ],
 )
 def test_the_change_of_a_step_is_split_into_its_pace_and_its_weight(b, parts):
-    assert parts_of_step(Sums(10, 10, 10, 10, 2), 1, b, 1) == pytest.approx(parts)
+    assert decompose_step(StepSums(10, 10, 10, 10, 2), 1, b, 1) == pytest.approx(parts)
 
 
 def test_quantiles_and_intervals_are_those_of_the_books():
-    assert [intervals.student_quantile(n) for n in (15, 29, 1000)] == pytest.approx(
+    assert [confidence_intervals.student_quantile(n) for n in (15, 29, 1000)] == pytest.approx(
         [2.131, 2.045, 1.962], abs=1e-3
     )
-    assert intervals.student_quantile(20, among=5) == pytest.approx(2.845, abs=2e-3)
-    assert intervals.share_between(81, 263) == pytest.approx((0.2535, 81 / 263, 0.3682), abs=1e-4)
-    assert intervals.share_between(0, 20) == pytest.approx((0, 0, 0.2005), abs=1e-4)
+    assert confidence_intervals.student_quantile(20, comparisons=5) == pytest.approx(2.845, abs=2e-3)
+    assert confidence_intervals.proportion_interval(81, 263) == pytest.approx(
+        (0.2535, 81 / 263, 0.3682), abs=1e-4
+    )
+    assert confidence_intervals.proportion_interval(0, 20) == pytest.approx((0, 0, 0.2005), abs=1e-4)
 
 
 def mean_of(values):
     n, mean = len(values), sum(values) / len(values)
-    return Estimate(mean, sum((value - mean) ** 2 for value in values) / (n - 1) / n, n)
+    return SampleEstimate(mean, sum((value - mean) ** 2 for value in values) / (n - 1) / n, n)
 
 
 def median_of(values):
     values = sorted(values)
-    places = [q * (len(values) - 1) for q in intervals.around_median(len(values))]
-    return Between(*(values[int(at)] * (1 - at % 1) + values[math.ceil(at)] * (at % 1) for at in places))
+    places = [q * (len(values) - 1) for q in confidence_intervals.median_interval_quantiles(len(values))]
+    return ConfidenceInterval(
+        *(values[int(at)] * (1 - at % 1) + values[math.ceil(at)] * (at % 1) for at in places)
+    )
 
 
 @pytest.mark.parametrize("sizes", [(30, 300), (100, 100)] if LONGER > 1 else [(30, 300)])
@@ -152,7 +165,10 @@ def test_intervals_of_mean_and_median_have_the_true_difference_in_95_of_100(shap
             [DURATIONS[shape](chance) + shift for _ in range(n)]
             for n, shift in zip(sizes, (0, 0.5), strict=True)
         )
-        both = intervals.of_means(mean_of(a), mean_of(b)), intervals.of_intervals(median_of(a), median_of(b))
+        both = (
+            confidence_intervals.difference_of_means(mean_of(a), mean_of(b)),
+            confidence_intervals.difference_of_intervals(median_of(a), median_of(b)),
+        )
         held = [count + (each.low <= 0.5 <= each.high) for count, each in zip(held, both, strict=True)]
     assert min(held) / rounds >= 0.93
     assert shape != "normal" or max(held) / rounds <= 0.985, "they are not simply wide"
@@ -162,8 +178,11 @@ def test_intervals_of_mean_and_median_have_the_true_difference_in_95_of_100(shap
 def test_equal_failure_rates_are_seldom_called_different(share, sizes):
     chance, rounds, alarms = random.Random(6), 400 * LONGER, 0
     for _ in range(rounds):
-        sides = [intervals.share_between(sum(chance.random() < share for _ in range(n)), n) for n in sizes]
-        alarms += intervals.of_intervals(*sides).verdict != "no_difference"
+        sides = [
+            confidence_intervals.proportion_interval(sum(chance.random() < share for _ in range(n)), n)
+            for n in sizes
+        ]
+        alarms += confidence_intervals.difference_of_intervals(*sides).verdict != "no_difference"
     assert alarms / rounds <= 0.06
 
 
@@ -175,9 +194,9 @@ def side_of(chance, executions):
         counts[group] += 1
         for sums in steps.values():
             n = chance.choice((1, 1, 1, 10))
-            seconds, was = n * chance.lognormvariate(0, 1), sums.get(group, Sums())
-            sums[group] = Sums(was.attempts + n, was.begun + n, *[was.took_s + seconds] * 3)
-    return Side(counts, steps)
+            seconds, was = n * chance.lognormvariate(0, 1), sums.get(group, StepSums())
+            sums[group] = StepSums(was.attempts + n, was.begun + n, *[was.took_s + seconds] * 3)
+    return ComparisonSide(counts, steps)
 
 
 @pytest.mark.parametrize("sizes", [(100, 100), (40, 300)])
@@ -185,8 +204,8 @@ def test_of_many_equal_steps_seldom_any_is_called_different(sizes):
     chance, rounds, alarms = random.Random(7), 500 if LONGER > 1 else 20, [0, 0, 0]
     for _ in range(rounds):
         a, b = (side_of(chance, n) for n in sizes)
-        steps = [d for s in steps_compared(a, b) for d in (s.time_per_attempt_s, s.attempts_per_execution)]
-        parts = split(a, b, 0.0)
+        steps = [d for s in compare_steps(a, b) for d in (s.time_per_attempt_s, s.attempts_per_execution)]
+        parts = decompose_difference(a, b, 0.0)
         for at, family in enumerate((steps, [parts.slower], [parts.mix])):
             alarms[at] += any(each.verdict != "no_difference" for each in family)
     assert max(alarms) / rounds <= 0.05 + 2 * math.sqrt(0.05 * 0.95 / rounds)
@@ -205,7 +224,7 @@ def test_of_many_equal_steps_seldom_any_is_called_different(sizes):
 )
 def test_periods_have_names(text, since, until):
     expected = tuple(datetime.fromisoformat(each).replace(tzinfo=UTC).timestamp() for each in (since, until))
-    assert period_named("periods", text) == expected
+    assert parse_named_period("periods", text) == expected
 
 
 @pytest.mark.parametrize(
@@ -213,4 +232,4 @@ def test_periods_have_names(text, since, until):
 )
 def test_what_is_no_period_is_refused(text):
     with pytest.raises(ApiError):
-        period_named("periods", text)
+        parse_named_period("periods", text)

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.features.analytics.copying import Copying, Days, chunks_of
-from node.features.analytics.store import chores
-from node.features.analytics.store.coverage import Coverage, together
+from node.features.analytics.part_replicator import PartReplicator, VoterInventory, read_file_chunks
+from node.features.analytics.store import jobs
+from node.features.analytics.store.coverage import TableCoverage, merge_coverage
 from tests.features.analytics.keeper_rig import DAY_S, voter
 from tests.waiting import until
 
@@ -40,7 +40,7 @@ class InProcessUpkeep:
 
 async def test_damage_found_during_a_comparison_causes_another_comparison(tmp_path):
     async def call(*arguments, timeout_s):
-        return msgspec.msgpack.encode(Days({}, Coverage(0.0), False))
+        return msgspec.msgpack.encode(VoterInventory({}, TableCoverage(0.0), False))
 
     async with voter(tmp_path) as node:
         node.run("a")
@@ -53,13 +53,13 @@ async def test_damage_found_during_a_comparison_causes_another_comparison(tmp_pa
             state=node.machine.state,
             cluster_clock=SimpleNamespace(now=lambda: node.machine.now),
         )
-        copying = Copying(SimpleNamespace(node_id="here", calls=calls), coordinator, upkeep)
-        await upkeep.do(chores.Tidy())
+        copying = PartReplicator(SimpleNamespace(node_id="here", calls=calls), coordinator, upkeep)
+        await upkeep.do(jobs.MaintainParts())
         assert upkeep.copy_request, "A new catalog requests copies."
 
         [part] = node.parts()
         (node.folder / part.path("steps")).write_bytes(b"PAR1")
-        upkeep.queued.append(chores.Check((part.name,)))
+        upkeep.queued.append(jobs.VerifyParts((part.name,)))
         assert not await copying._compare(["other"])
         assert upkeep.copy_request
 
@@ -74,12 +74,12 @@ async def test_damage_to_the_oldest_file_leaves_no_gap_on_a_voter_that_has_its_r
         complete = node.look(lambda catalog: catalog.coverage(node.machine.now, DAY_S))
         [part] = node.parts()
         (node.folder / part.path("steps")).write_bytes(b"PAR1")
-        node.do(chores.Check((part.name,)))
+        node.do(jobs.VerifyParts((part.name,)))
         damaged = node.look(lambda catalog: catalog.coverage(node.machine.now, DAY_S))
     [gap] = damaged.gaps
     assert gap.since < complete.since
-    assert together(complete, [damaged]) == complete
-    assert together(Coverage(math.inf), [damaged, complete]) == complete
+    assert merge_coverage(complete, [damaged]) == complete
+    assert merge_coverage(TableCoverage(math.inf), [damaged, complete]) == complete
 
 
 async def test_a_download_that_is_cancelled_while_its_file_opens_closes_the_file():
@@ -90,7 +90,7 @@ async def test_a_download_that_is_cancelled_while_its_file_opens_closes_the_file
         may_finish.wait()
         return file
 
-    download = asyncio.ensure_future(anext(chunks_of(SimpleNamespace(open=open_slowly))))
+    download = asyncio.ensure_future(anext(read_file_chunks(SimpleNamespace(open=open_slowly))))
     try:
         await until(started.is_set)
         download.cancel()

@@ -9,7 +9,7 @@ import pytest
 
 from node.errors import TooLarge
 from node.features.analytics.exchange import limits
-from node.features.analytics.exchange.inquiries import Export
+from node.features.analytics.exchange.analytics_queries import ExportExecutions
 from node.features.analytics.schema import TABLES
 from tests.features.analytics.exchange_rig import BEGIN_US, DAY_US, NASTY, imported, shop
 from tests.features.analytics.rig import tables_with
@@ -26,7 +26,7 @@ def tables(tmp_path_factory):
 def export(tables, form, workflow="order", since=-math.inf, until=math.inf, **more):
     out = tables.work / "out"
     out.unlink(missing_ok=True)
-    exported = Export(form, workflow, since, until, **more).answer(tables)
+    exported = ExportExecutions(form, workflow, since, until, **more).answer(tables)
     assert exported.bytes == out.stat().st_size
     return exported.counts, out.absolute()
 

@@ -4,21 +4,21 @@ import json
 
 import pytest
 
-from node.coordinator.checking import check_payload
 from node.coordinator.compiler import language_compiler
+from node.coordinator.payload_validation import check_payload
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import RequestInvalid
-from node.features.analytics.making.facts import Facts, fact_reader
-from node.values.references import Reference, fields_of, object_of
-from node.values.sealing import DataKey, TenantKeys
+from node.features.analytics.row_builders.facts import EvaluatedFacts, fact_reader
+from node.language import codec
+from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
+from node.language.v2.facts import looks_like_facts
+from node.language.versions.fingerprint import definition_fingerprint
+from node.language.versions.three_way_merge import merge_definitions
+from node.values.encryption import DataKey, TenantKeys
+from node.values.references import PayloadReference, fields_of, object_of
 from tests.level2_rig import level2
 from tests.marks_rig import step
 from tests.transcripts import transcribed
-from workflow import codec
-from workflow.level2.facts import are_meant
-from workflow.renaming import renamed, with_inputs_renamed
-from workflow.versions.meaning import meaning_of
-from workflow.versions.merging import merged
 
 NODES = [
     step("double", "expression", expression="(inputs.amount ?? 0) * 2"),
@@ -73,7 +73,7 @@ async def test_facts_are_of_inputs_steps_and_output_and_numbers_are_figures_too(
     }
     found = await facts_of(facts, land="ไทย", amount=1.25, other="x" * padding)
     texts = {"land": "ไทย", "twice": "2.5", "total": "3.5", "ok": "true"}
-    assert found == Facts(texts, {"twice": 2.5, "total": 3.5})
+    assert found == EvaluatedFacts(texts, {"twice": 2.5, "total": 3.5})
 
 
 async def test_what_a_failed_execution_lacks_has_no_value_unless_the_fact_says_what_counts():
@@ -83,7 +83,7 @@ async def test_what_a_failed_execution_lacks_has_no_value_unless_the_fact_says_w
         "c": "node.bill.total ?? -1",
         "d": "output ?? 'none'",
     }
-    assert await facts_of(facts, amount=60) == Facts({"c": "-1", "d": "none"}, {"c": -1.0})
+    assert await facts_of(facts, amount=60) == EvaluatedFacts({"c": "-1", "d": "none"}, {"c": -1.0})
 
 
 async def test_null_containers_errors_and_too_much_work_have_no_value_and_leave_the_others():
@@ -97,23 +97,23 @@ async def test_null_containers_errors_and_too_much_work_have_no_value_and_leave_
         "count": "length(inputs.all)",
     }
     found = await facts_of(facts, nothing=None, all=list(range(1000)), word="w")
-    assert found == Facts({"count": "1000"}, {"count": 1000.0})
+    assert found == EvaluatedFacts({"count": "1000"}, {"count": 1000.0})
 
 
 async def test_a_text_has_200_bytes_at_most_and_shows_where_it_is_cut():
     facts = {name: f"inputs.{name}" for name in ("at", "above", "thai", "huge")}
     found = await facts_of(facts, at="a" * 200, above="a" * 201, thai="ก" * 67, huge=10**400)
     cut = {"above": "a" * 197 + "…", "thai": "ก" * 65 + "…", "huge": "1" + "0" * 196 + "…"}
-    assert found == Facts({"at": "a" * 200, **cut}, {})
+    assert found == EvaluatedFacts({"at": "a" * 200, **cut}, {})
 
 
 async def test_a_value_that_is_stored_apart_or_damaged_is_not_taken_for_one_that_is_missing():
     facts = {"big": "inputs.big ?? 'none'", "small": "inputs.small", "twice": "node.double ?? 7"}
     x = await record_of(workflow(facts))
-    apart = Reference(bytes(32), 100_000, 0xDB).encoded()
+    apart = PayloadReference(bytes(32), 100_000, 0xDB).encoded()
     x.context = object_of([(codec.encode("big"), apart), (codec.encode("small"), codec.encode("s"))])
     x.outputs = dict.fromkeys(x.outputs, b"\xc1")
-    assert reader_of(workflow(facts))(x) == Facts({"small": "s"}, {})
+    assert reader_of(workflow(facts))(x) == EvaluatedFacts({"small": "s"}, {})
 
 
 async def test_of_a_record_that_is_sealed_as_a_whole_not_even_what_is_missing_is_told():
@@ -121,17 +121,17 @@ async def test_of_a_record_that_is_sealed_as_a_whole_not_even_what_is_missing_is
         {"amount": "inputs.amount", "absent": "inputs.absent ?? 1", "skipped": "node.stop ?? 1"}
     )
     x, key = await record_of(payload, amount=1), DataKey(b"key1", bytes(32))
-    sealer = TenantKeys("default", [key], key.id).sealer(bytes(12))
-    x.context = sealer.seal_fields(fields_of(x.context))
-    x.outputs = {at: sealer.seal(value) for at, value in x.outputs.items()}
-    assert reader_of(payload)(x) == Facts({}, {}, ("amount", "absent", "skipped"))
+    sealer = TenantKeys("default", [key], key.id).encryptor(bytes(12))
+    x.context = sealer.encrypt_fields(fields_of(x.context))
+    x.outputs = {at: sealer.encrypt(value) for at, value in x.outputs.items()}
+    assert reader_of(payload)(x) == EvaluatedFacts({}, {}, ("amount", "absent", "skipped"))
 
 
 async def test_an_input_with_a_class_is_named_as_sealed_also_where_it_was_not_given():
     facts = {"mail": "inputs.mail ?? 'none'", "all": "length(inputs)", "amount": "inputs.amount"}
     marked = workflow(facts, inputs={"mail": {"class": "personal"}, "amount": {}})
     found = reader_of(marked)(await record_of(workflow(facts), amount=1))
-    assert found == Facts({"amount": "1"}, {"amount": 1.0}, ("mail", "all"))
+    assert found == EvaluatedFacts({"amount": "1"}, {"amount": 1.0}, ("mail", "all"))
 
 
 @pytest.mark.parametrize(
@@ -192,7 +192,9 @@ async def test_wrong_facts_are_refused_when_they_are_sent_and_a_stored_version_g
         with pytest.raises(RequestInvalid, match=r"facts\.key"):
             await node.register("old", payload)
         with monkeypatch.context() as earlier_release:
-            earlier_release.setattr("node.coordinator.leader.registry.check_written", lambda *_: None)
+            earlier_release.setattr(
+                "node.coordinator.leader.versions.registry.check_declared_classification", lambda *_: None
+            )
             await node.register("old", payload)
         await node.register("old", payload)
         [view] = await node.engine.start([node.rig.request("", workflow=None, workflow_id="old")], wait_s=20)
@@ -202,17 +204,19 @@ async def test_wrong_facts_are_refused_when_they_are_sent_and_a_stored_version_g
 
 def test_facts_follow_a_step_or_an_input_that_is_renamed():
     payload = workflow({"it": "node.double + inputs.amount"})
-    payload = with_inputs_renamed(renamed(payload, {"double": "x-2"}).workflow, {"amount": "sum"}).workflow
+    payload = with_inputs_renamed(
+        with_steps_renamed(payload, {"double": "x-2"}).workflow, {"amount": "sum"}
+    ).workflow
     assert payload["facts"] == {"it": 'node["x-2"] + inputs.sum'}
 
 
 def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact():
     base = workflow({"a": "inputs.a"})
     ours, theirs = (workflow({"a": "inputs.a", name: "node.bill"}) for name in "bc")
-    assert meaning_of(json.dumps(base)) != meaning_of(json.dumps(ours))
-    both = merged(base, ours, theirs)
+    assert definition_fingerprint(json.dumps(base)) != definition_fingerprint(json.dumps(ours))
+    both = merge_definitions(base, ours, theirs)
     assert (both.conflicts, sorted(both.tree["facts"])) == ([], ["a", "b", "c"])
-    [conflict] = merged(base, ours, base | {"nodes": NODES[:-1], "edges": EDGES[:-1]}).conflicts
+    [conflict] = merge_definitions(base, ours, base | {"nodes": NODES[:-1], "edges": EDGES[:-1]}).conflicts
     assert (conflict.field, conflict.why) == ("facts.b", transcribed("bill"))
 
 
@@ -226,4 +230,4 @@ def test_other_facts_are_another_version_and_two_sides_are_merged_fact_by_fact()
     ],
 )
 def test_an_editors_prose_under_this_key_is_no_fact(text, is_meant):
-    assert are_meant({"note": text}) == is_meant
+    assert looks_like_facts({"note": text}) == is_meant

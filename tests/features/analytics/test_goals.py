@@ -9,19 +9,26 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run.commands import RegisterWorkflow
-from node.coordinator.state.effects import Refused
-from node.features.analytics.goals import state
-from node.features.analytics.goals.burning import PAIRS, WINDOWS_S, Count, Standing, Terms
-from node.features.analytics.goals.counting import count_late, wanted_for
-from node.features.analytics.goals.inquiries import CountGoals
-from node.features.analytics.goals.state import GOALS, QUIET_S, NoteBurn, NoteQuiet, NoteStart, PutGoal
-from node.features.analytics.goals.watching import request_for
-from node.features.analytics.schema import DAY_S, ExecutionRow, Rows
+from node.coordinator.state.effects import CommandRefused
+from node.features.analytics.schema import DAY_S, ExecutionRow, RowBatch
+from node.features.analytics.slos import state
+from node.features.analytics.slos.analytics_queries import CountSloOutcomes
+from node.features.analytics.slos.burn_rate import WINDOW_PAIRS, WINDOWS_S, SloCount, SloStatus, SloTerms
+from node.features.analytics.slos.monitor import build_notification_request
+from node.features.analytics.slos.state import (
+    QUIET_S,
+    SLOS,
+    PutSlo,
+    RecordSloBurn,
+    RecordSloNotification,
+    RecordSloQuiet,
+)
+from node.features.analytics.slos.status import build_count_request, count_overdue
 from tests.features.analytics.rig import tables_with
 from tests.unit.coordinator.plans import Machine, chain
 
-TERMS = Terms("order", 60.0, 0.99, 28.0 * DAY_S)
-FAST, SLOW = PAIRS
+TERMS = SloTerms("order", 60.0, 0.99, 28.0 * DAY_S)
+FAST, SLOW = WINDOW_PAIRS
 NOW = 20_000.0 * DAY_S + 100
 
 
@@ -30,23 +37,23 @@ def standing(*ages, terms=TERMS, met_before=0):
 
     def count(span_s):
         some = [each for each in ages if each[0] <= span_s]
-        return Count(sum(each[1] for each in some), sum(each[2] for each in some))
+        return SloCount(sum(each[1] for each in some), sum(each[2] for each in some))
 
     whole = count(terms.over_s)
     windows = {name: count(span_s) for name, span_s in WINDOWS_S.items()}
-    return Standing(terms, replace(whole, met=whole.met + met_before), windows, bool(ages and min(ages)[2]))
+    return SloStatus(terms, replace(whole, met=whole.met + met_before), windows, bool(ages and min(ages)[2]))
 
 
 def test_the_thresholds_over_thirty_days_are_those_of_the_workbook():
     found = standing(terms=replace(TERMS, share=0.999, over_s=30.0 * DAY_S))
-    assert [found.threshold(pair) for pair in PAIRS] == [14.4, 6.0]
+    assert [found.threshold(pair) for pair in WINDOW_PAIRS] == [14.4, 6.0]
 
 
 @pytest.mark.parametrize("share", [0.01, 0.5, 0.9, 0.99, 0.999999])
 @pytest.mark.parametrize("days", [1 / 24, 1, 28, 366])
 def test_any_goal_burns_when_all_fail_and_none_while_it_is_just_met(share, days):
-    terms = Terms("order", 0.0, share, days * DAY_S)
-    assert all(standing((10, 0, 100), terms=terms).burns(pair) for pair in PAIRS)
+    terms = SloTerms("order", 0.0, share, days * DAY_S)
+    assert all(standing((10, 0, 100), terms=terms).burns(pair) for pair in WINDOW_PAIRS)
     met = round(share * 10**7)
     just = standing((10, met, 10**7 - met), terms=terms)
     assert (just.burning, just.budget_left) == (None, 0.0)
@@ -95,16 +102,16 @@ def test_what_has_ended_is_met_failed_slow_or_does_not_count(tmp_path):
         row(29 * DAY_S, 1, "failed"),
     ]
     terms = TERMS, replace(TERMS, within_s=0.0), replace(TERMS, workflow="it's none")
-    wanted = [wanted_for("shop", each, NOW) for each in terms]
-    with tables_with(tmp_path, Rows(rows)) as tables:
-        timed, untimed, none = CountGoals(wanted, NOW, NOW).answer(tables)
-        behind, *_ = CountGoals(wanted, NOW - 5, NOW).answer(tables)
-    recent, hour = Count(2, 1, 4), Count(2, 1, 5)
-    assert timed.counts == (Count(3, 1, 5), recent, recent, hour, hour)
+    wanted = [build_count_request("shop", each, NOW) for each in terms]
+    with tables_with(tmp_path, RowBatch(rows)) as tables:
+        timed, untimed, none = CountSloOutcomes(wanted, NOW, NOW).answer(tables)
+        behind, *_ = CountSloOutcomes(wanted, NOW - 5, NOW).answer(tables)
+    recent, hour = SloCount(2, 1, 4), SloCount(2, 1, 5)
+    assert timed.counts == (SloCount(3, 1, 5), recent, recent, hour, hour)
     assert (timed.met_at, timed.missed_at) == (NOW - 1, NOW - 2)
-    assert untimed.counts[:2] == (Count(5, 2), Count(4, 2))
-    assert none.counts == (Count(),) * 5
-    assert behind.counts[0] == Count(3, 1, 1), "a replica that is behind has counted four as late"
+    assert untimed.counts[:2] == (SloCount(5, 2), SloCount(4, 2))
+    assert none.counts == (SloCount(),) * 5
+    assert behind.counts[0] == SloCount(3, 1, 1), "a replica that is behind has counted four as late"
 
 
 def test_live_executions_are_late_from_when_their_time_was_over_and_trials_never():
@@ -114,8 +121,8 @@ def test_live_executions_are_late_from_when_their_time_was_over_and_trials_never
     began, tenant = machine.state.executions["a"].created_at, machine.state.executions["a"].tenant
 
     def late(after_s, terms=TERMS):
-        wanted = [wanted_for(tenant, terms, began + after_s)]
-        [counted] = asyncio.run(count_late(machine.state, wanted, began + after_s)).counted
+        wanted = [build_count_request(tenant, terms, began + after_s)]
+        [counted] = asyncio.run(count_overdue(machine.state, wanted, began + after_s)).counted
         return [count.late for count in counted.counts]
 
     assert late(59) == late(400, replace(TERMS, within_s=0.0)) == [0, 0, 0, 0, 0]
@@ -139,21 +146,21 @@ class Decided:
 
     @property
     def goal(self):
-        return GOALS.of(self.machine.state)[self.key]
+        return SLOS.of(self.machine.state)[self.key]
 
     def put(self, terms=TERMS, name="order"):
-        return self.machine.do(PutGoal("default", name, terms, "tell", "ann")).answers[-1]
+        return self.machine.do(PutSlo("default", name, terms, "tell", "ann")).answers[-1]
 
     def burn(self, at, id, seen=BURNS):
-        self.machine.do(NoteBurn(*self.key, self.began + at, seen, id))
+        self.machine.do(RecordSloBurn(*self.key, self.began + at, seen, id))
         return self.goal.open_breach and self.goal.open_breach.id
 
     def quiet(self, at):
-        self.machine.do(NoteQuiet(*self.key, self.began + at, TERMS))
+        self.machine.do(RecordSloQuiet(*self.key, self.began + at, TERMS))
         return self.goal.open_breach is None
 
     def started(self, id, execution_id, problem=""):
-        self.machine.do(NoteStart(*self.key, id, execution_id, problem))
+        self.machine.do(RecordSloNotification(*self.key, id, execution_id, problem))
         return self.goal.breach.execution_id, self.goal.breach.problem
 
 
@@ -175,9 +182,9 @@ def test_a_breach_does_not_end_before_its_start_was_tried_and_an_execution_stays
     decided.burn(10, "first")
     assert not decided.quiet(10 * QUIET_S)
     assert decided.started("first", "", "it is gone") == ("", "it is gone")
-    assert decided.goal.untold_breach is not None
+    assert decided.goal.unnotified_breach is not None
     assert decided.started("first", "x1") == decided.started("first", "", "late news") == ("x1", "")
-    assert decided.goal.untold_breach is None
+    assert decided.goal.unnotified_breach is None
 
 
 def test_a_changed_goal_keeps_its_breach_and_sights_of_its_old_terms_do_not_count():
@@ -185,9 +192,9 @@ def test_a_changed_goal_keeps_its_breach_and_sights_of_its_old_terms_do_not_coun
     assert decided.burn(10, "old", replace(BURNS, terms=looser)) is None
     decided.burn(10, "first")
     decided.started("first", "x1")
-    before = request_for(decided.key, "tell", decided.goal.breach)
+    before = build_notification_request(decided.key, "tell", decided.goal.breach)
     assert (decided.put().revision, decided.put(looser).revision) == (1, 2)
-    after = request_for(decided.key, "tell", decided.goal.breach)
+    after = build_notification_request(decided.key, "tell", decided.goal.breach)
     assert (after.idempotency_key, after.inputs) == (before.idempotency_key, before.inputs)
     assert not decided.quiet(10 * QUIET_S)
     assert decided.put(replace(TERMS, workflow="tell")).breach is None
@@ -211,5 +218,5 @@ def test_voters_that_lag_by_up_to_a_quarter_of_an_hour_make_one_breach_of_each_f
 def test_a_tenant_that_has_all_its_goals_may_change_them_and_gets_no_more():
     decided = Decided()
     answers = [decided.put(name=f"g{number}") for number in range(state.goals_max)]
-    assert [each.limit for each in answers if isinstance(each, Refused)] == ["goals_max"]
+    assert [each.limit for each in answers if isinstance(each, CommandRefused)] == ["goals_max"]
     assert decided.put(replace(TERMS, share=0.9)).revision == 2

@@ -13,8 +13,8 @@ import pytest
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows
 from node.features.analytics.exchange import limits
-from node.features.analytics.exchange.state import IMPORTED_LOGS, Converted, PutImportedLog
-from node.features.analytics.store.parts import File, Part
+from node.features.analytics.exchange.state import IMPORTED_LOGS, ConvertedLog, PutImportedLog
+from node.features.analytics.store.parts import PartFile, TablePart
 from tests import login
 from tests.cluster_process import running_cluster
 from tests.features.analytics.exchange_rig import REPAIRS, send
@@ -175,8 +175,8 @@ def test_a_tenant_has_so_many_logs_of_so_many_bytes_and_all_have_their_share_of_
     at = SimpleNamespace(state=SimpleNamespace(more={IMPORTED_LOGS.name: Rows()}), now=0.0)
 
     def keep(tenant, name, size):
-        part = Part("0" * 16, tenant, 0, 0, 0, 0, (File("executions", 1, size, "", 1),), name)
-        PutImportedLog(tenant, name, Converted(part, 1, "", {}), "n1", "ann", True, 150).apply(at)
+        part = TablePart("0" * 16, tenant, 0, 0, 0, 0, (PartFile("executions", 1, size, "", 1),), name)
+        PutImportedLog(tenant, name, ConvertedLog(part, 1, "", {}), "n1", "ann", True, 150).apply(at)
 
     for fitting in (("a", "one", 99), ("a", "one", 60), ("a", "two", 40), ("b", "one", 50)):
         keep(*fitting)

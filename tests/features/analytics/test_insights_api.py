@@ -10,9 +10,9 @@ from urllib.request import Request, urlopen
 import jsonschema
 import pytest
 
-from node.features.analytics.insights.anomalies import Anomalies, Anomaly
-from node.features.analytics.insights.shown import SCHEMAS, anomalies_object
-from node.features.analytics.insights.unusual import Finding, Release
+from node.features.analytics.insights.anomalies import Anomaly, AnomalyReport
+from node.features.analytics.insights.outlier_detection import OutlierHour, SuspectedRelease
+from node.features.analytics.insights.responses import SCHEMAS, anomalies_object
 from tests.node_process import node
 from tests.transcripts import transcribed
 from tests.waiting import eventually
@@ -121,11 +121,13 @@ def test_anomalies_say_that_nothing_could_be_judged(get):
 
 
 def test_an_anomaly_names_its_numbers_and_its_release():
-    worst = Finding(
+    worst = OutlierHour(
         500_000, 1200, 2.5, 0.5, 0.02, [(499_496, 0.48, 990), (499_664, 0.5, 1100), (499_832, 0.6, 1010)]
     )
-    slow = Anomaly("order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x", 9.0)], Release(4, 3, 1.8e9))
-    found = anomalies_object(Anomalies([slow], 1, 168, 0))["anomalies"]
+    slow = Anomaly(
+        "order", "pay", "time", 1.8e9, 1.8e9 + 3600, worst, [("x", 9.0)], SuspectedRelease(4, 3, 1.8e9)
+    )
+    found = anomalies_object(AnomalyReport([slow], 1, 168, 0))["anomalies"]
     jsonschema.validate(found, SCHEMAS["AnalyticsAnomalies"]["properties"]["anomalies"])
     assert found[0]["text"] == transcribed("1,200", "2.5 s", "0.5 s", "0.02 s", 3, 4)
 

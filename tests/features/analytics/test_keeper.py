@@ -7,16 +7,16 @@ import sqlite3
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.store.spared import Spared
+from node.analytics_query import DataGap
+from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.store.sqlite import StoreDamaged
-from node.features.analytics.process.engine import rows_in
+from node.features.analytics.process.engine import select_from_parts
 from node.features.analytics.schema import EXECUTIONS
-from node.features.analytics.store import catalog, chores, taking, tidying
-from node.features.analytics.store.catalog import Catalog
-from node.features.analytics.store.coverage import Coverage, together
-from node.features.analytics.store.numbers import Numbers
-from node.features.analytics.store.parts import File, Part, tenant_folder
-from node.inquiry import Gap
+from node.features.analytics.store import catalog, ingestion, jobs, maintenance
+from node.features.analytics.store.catalog import PartCatalog
+from node.features.analytics.store.coverage import TableCoverage, merge_coverage
+from node.features.analytics.store.number_set import ExecutionNumberSet
+from node.features.analytics.store.parts import PartFile, TablePart, tenant_folder
 from tests.features.analytics.keeper_rig import DAY_S, voter
 from tests.transcripts import transcribed
 from tests.unit.coordinator.test_history_copy import copy_all, known
@@ -34,9 +34,9 @@ async def test_rows_lie_by_tenant_and_day_and_the_notes_go_when_they_are_on_disk
         node.run("b", tenant="Acme")
         node.run("c", after=DAY_S, fails=True)
         await node.flush()
-        assert (node.stores.untaken.executions, node.stores.untaken.since) == (3, 1001.0)
+        assert (node.stores.analytics_backlog.executions, node.stores.analytics_backlog.since) == (3, 1001.0)
         await node.take()
-        assert not node.stores.untaken
+        assert not node.stores.analytics_backlog
         assert node.sql("SELECT id, status, error_code, tags FROM executions ORDER BY id") == [
             ("a", "completed", None, {"it's": '"quoted"\n\0'}),
             ("b", "completed", None, {}),
@@ -62,12 +62,12 @@ async def test_a_keeper_that_dies_before_or_after_its_commit_leaves_each_executi
     async with voter(tmp_path) as node:
         await node.end("a", "b")
         with monkeypatch.context() as patched:
-            patched.setattr(catalog.KeptCatalog, "add", lambda *_: 1 / 0)
+            patched.setattr(catalog.WritablePartCatalog, "add", lambda *_: 1 / 0)
             with pytest.raises(ZeroDivisionError):
-                node.do(chores.TakeOver(0, None))
+                node.do(jobs.IngestBatch(0, None))
         assert (node.ids(), len(node.files())) == ([], 2)
         node.restart_keeper()
-        node.do(chores.TakeOver(0, None))  # and its word does not reach the node
+        node.do(jobs.IngestBatch(0, None))  # and its word does not reach the node
         node.restart_keeper()
         node.run("c")
         await node.take()
@@ -75,27 +75,31 @@ async def test_a_keeper_that_dies_before_or_after_its_commit_leaves_each_executi
 
 
 async def test_a_first_start_takes_over_the_history_that_is_there_newest_first(tmp_path, monkeypatch):
-    monkeypatch.setattr(taking, "EXECUTIONS_AT_ONCE", 2)
+    monkeypatch.setattr(ingestion, "EXECUTIONS_PER_BATCH", 2)
     async with voter(tmp_path, notes=False) as node:
         await node.end(*"abcde")
-        assert not node.stores.untaken
-        node.stores.note_untaken(is_new=False)
-        backlog = node.stores.untaken
+        assert not node.stores.analytics_backlog
+        node.stores.track_analytics_backlog(is_new=False)
+        backlog = node.stores.analytics_backlog
         assert backlog.older_until >= 1005.0
-        await node.stores.release_taken(node.do(chores.TakeOver(backlog.older_below, None)).value)
+        await node.stores.release_ingested(node.do(jobs.IngestBatch(backlog.older_below, None)).value)
         assert node.ids() == ["d", "e"]
         await node.take()
         assert node.ids() == list("abcde")
-        node.stores.note_untaken(is_new=False)
-        assert not node.stores.untaken, "a later start has nothing to go through"
+        node.stores.track_analytics_backlog(is_new=False)
+        assert not node.stores.analytics_backlog, "a later start has nothing to go through"
 
 
-@pytest.mark.parametrize("holds", [Spared(), Spared(frozenset({"another"}))], ids=["free", "beside a hold"])
+@pytest.mark.parametrize(
+    "holds",
+    [RetentionExemptions(), RetentionExemptions(frozenset({"another"}))],
+    ids=["free", "beside a hold"],
+)
 async def test_the_history_spares_what_is_not_taken_over_up_to_twice_its_time_and_then_names_the_gap(
     tmp_path, holds
 ):
     async with voter(tmp_path, history_keep_s=100.0) as node:
-        node.stores.spared = lambda: holds
+        node.stores.exemptions = lambda: holds
         await node.end("a")
         node.run("b", after=190)
         await node.flush()
@@ -103,14 +107,17 @@ async def test_the_history_spares_what_is_not_taken_over_up_to_twice_its_time_an
         assert await known(node.stores) == ["b", "a"]
         await node.take()
         await node.flush()
-        assert (await known(node.stores), node.ids(), node.look(Catalog.gaps)) == (["b"], ["a", "b"], [])
+        assert (await known(node.stores), node.ids(), node.look(PartCatalog.gaps)) == (["b"], ["a", "b"], [])
         await node.end("c")
         node.run("d", after=300)
         await node.flush()
         await node.flush()
-        assert node.stores.untaken.lost == (1192.0, 1192.0)
+        assert node.stores.analytics_backlog.lost == (1192.0, 1192.0)
         await node.take()
-        assert (node.ids(), node.look(Catalog.gaps)) == (["a", "b", "d"], [Gap(1192.0, 1192.0, "not_taken")])
+        assert (node.ids(), node.look(PartCatalog.gaps)) == (
+            ["a", "b", "d"],
+            [DataGap(1192.0, 1192.0, "not_taken")],
+        )
 
 
 async def test_so_it_does_up_to_twice_its_number_and_the_notes_are_bounded_with_it(tmp_path):
@@ -123,7 +130,7 @@ async def test_so_it_does_up_to_twice_its_number_and_the_notes_are_bounded_with_
         history.close()
         await node.take()
         assert node.ids() == [f"x{number}" for number in range(14, 20)]
-        assert node.look(Catalog.gaps) == [Gap(1001.0, 1014.0, "not_taken")]
+        assert node.look(PartCatalog.gaps) == [DataGap(1001.0, 1014.0, "not_taken")]
 
 
 async def test_what_is_copied_into_a_gap_of_the_history_is_taken_over(tmp_path):
@@ -156,15 +163,15 @@ async def test_an_execution_that_was_retried_replaces_its_rows_also_those_of_ano
 
 async def test_parts_are_merged_and_the_old_files_stay_while_somebody_may_read_them(tmp_path):
     async with voter(tmp_path) as node:
-        for number in range(tidying.MERGED_AT):
+        for number in range(maintenance.MERGE_THRESHOLD):
             node.run(f"x{number}", workflow_id="ab"[number % 2])
             await node.take()
         before = node.sql("FROM steps SELECT * EXCLUDE (ready_at, ended_at, execution_ended_at) ORDER BY ALL")
         node.unread_before = 0.0
-        assert node.do(chores.Tidy()).has_retired
-        assert (len(node.parts()), len(node.files())) == (1, 2 * tidying.MERGED_AT + 2)
+        assert node.do(jobs.MaintainParts()).has_retired
+        assert (len(node.parts()), len(node.files())) == (1, 2 * maintenance.MERGE_THRESHOLD + 2)
         node.unread_before = 1e12
-        assert not node.do(chores.Tidy()).has_retired
+        assert not node.do(jobs.MaintainParts()).has_retired
         assert len(node.files()) == 2
         assert (
             node.sql("FROM steps SELECT * EXCLUDE (ready_at, ended_at, execution_ended_at) ORDER BY ALL")
@@ -173,7 +180,7 @@ async def test_parts_are_merged_and_the_old_files_stay_while_somebody_may_read_t
 
 
 def part_of(rows, day=9):
-    return Part("0" * 16, "default", day, 0.0, 0.0, 0, (File("executions", rows, 1, "", 1),))
+    return TablePart("0" * 16, "default", day, 0.0, 0.0, 0, (PartFile("executions", rows, 1, "", 1),))
 
 
 @pytest.mark.parametrize(
@@ -186,7 +193,7 @@ def part_of(rows, day=9):
     ],
 )
 def test_today_only_parts_of_one_size_are_merged_and_a_day_that_is_over_gets_few(sizes, today, merged):
-    groups = tidying.to_merge([part_of(rows) for rows in sizes], today=today)
+    groups = maintenance.plan_merges([part_of(rows) for rows in sizes], today=today)
     assert [[part.rows for part in group] for group in groups] == merged
 
 
@@ -195,8 +202,8 @@ async def test_old_days_go_with_a_line_each_and_are_no_gap(tmp_path):
         for id in "abcde":
             node.run(id, after=DAY_S)
             await node.take()
-        node.do(chores.Tidy())
-        assert (node.ids(), node.look(Catalog.gaps)) == (list("cde"), [])
+        node.do(jobs.MaintainParts())
+        assert (node.ids(), node.look(PartCatalog.gaps)) == (list("cde"), [])
         assert [(said.fields["day"], said.fields["limit"]) for said in node.said] == [
             ("1970-01-02", "analytics_keep_s"),
             ("1970-01-03", "analytics_keep_s"),
@@ -208,10 +215,10 @@ async def test_days_that_make_room_are_named_as_a_gap_and_do_not_come_back(tmp_p
         for id in "abc":
             node.run(id, after=DAY_S)
         await node.take()
-        assert node.do(chores.Tidy()).bytes <= 25_000
-        await node.stores.take_all_again()
+        assert node.do(jobs.MaintainParts()).bytes <= 25_000
+        await node.stores.reingest_all()
         await node.take()
-        assert (node.ids(), node.look(Catalog.gaps)) == (["b", "c"], [Gap(DAY_S, 2 * DAY_S, "disk")])
+        assert (node.ids(), node.look(PartCatalog.gaps)) == (["b", "c"], [DataGap(DAY_S, 2 * DAY_S, "disk")])
 
 
 async def test_a_damaged_file_is_set_aside_and_made_again_of_the_history(tmp_path):
@@ -219,12 +226,12 @@ async def test_a_damaged_file_is_set_aside_and_made_again_of_the_history(tmp_pat
         await node.end("a", "b")
         await node.take()
         flip(node.files()[1])
-        node.run("c", after=tidying.CHECK_EVERY_S + 1)
-        assert node.do(chores.Tidy()).wants_history
-        assert (node.ids(), node.look(Catalog.gaps)) == ([], [Gap(1001.0, 1002.0, "damaged")])
+        node.run("c", after=maintenance.CHECK_EVERY_S + 1)
+        assert node.do(jobs.MaintainParts()).wants_history
+        assert (node.ids(), node.look(PartCatalog.gaps)) == ([], [DataGap(1001.0, 1002.0, "damaged")])
         await node.take()
-        [damage] = node.look(Catalog.damages)
-        assert (node.ids(), node.look(Catalog.gaps), damage.is_mended) == (list("abc"), [], True)
+        [damage] = node.look(PartCatalog.damages)
+        assert (node.ids(), node.look(PartCatalog.gaps), damage.is_repaired) == (list("abc"), [], True)
         assert (node.folder / damage.file).exists()
 
 
@@ -234,9 +241,9 @@ async def test_newer_executions_do_not_make_up_for_those_of_a_damaged_file(tmp_p
         await node.take()
         await node.end("c", "d")
         flip(node.files()[0])
-        node.do(chores.Check((node.parts()[0].name,)))
+        node.do(jobs.VerifyParts((node.parts()[0].name,)))
         await node.take()
-        assert (node.ids(), node.look(Catalog.gaps)) == (["c", "d"], [Gap(1001.0, 1002.0, "damaged")])
+        assert (node.ids(), node.look(PartCatalog.gaps)) == (["c", "d"], [DataGap(1001.0, 1002.0, "damaged")])
 
 
 async def test_the_first_of_what_is_not_written_yet_has_the_earliest_end_also_after_a_retry(tmp_path):
@@ -254,7 +261,7 @@ async def test_a_damaged_file_is_not_merged_into_a_sound_one(tmp_path):
             await node.take()
         flip(node.folder / node.parts()[0].path("steps"))
         node.machine.now += DAY_S
-        node.do(chores.Tidy())
+        node.do(jobs.MaintainParts())
         assert (node.ids(), [said.event for said in node.said]) == (["b"], ["analytics.damaged"])
 
 
@@ -278,8 +285,8 @@ async def test_a_cluster_that_was_recovered_keeps_the_files_as_far_as_its_histor
             await node.take()
         node.restart_keeper()
         node.cluster_id, node.history_until = "another", 1001.0
-        node.do(chores.Tidy())
-        assert (node.ids(), len(node.files()), node.look(Catalog.cluster_id)) == (["a"], 2, "another")
+        node.do(jobs.MaintainParts())
+        assert (node.ids(), len(node.files()), node.look(PartCatalog.cluster_id)) == (["a"], 2, "another")
 
 
 async def test_a_record_that_gives_no_rows_holds_up_no_other_and_is_named(tmp_path):
@@ -289,7 +296,7 @@ async def test_a_record_that_gives_no_rows_holds_up_no_other_and_is_named(tmp_pa
             history.execute("UPDATE executions SET record = x'c1' WHERE id = 'a'")
         history.close()
         await node.take()
-        assert (node.ids(), node.look(Catalog.gaps)) == (["b"], [Gap(1001.0, 1001.0, "unreadable")])
+        assert (node.ids(), node.look(PartCatalog.gaps)) == (["b"], [DataGap(1001.0, 1001.0, "unreadable")])
 
 
 async def test_of_another_nodes_part_only_what_is_missing_is_taken_and_no_end_before_a_retry(tmp_path):
@@ -302,7 +309,7 @@ async def test_of_another_nodes_part_only_what_is_missing_is_taken_and_no_end_be
         own.machine.state.accepted += 1
         own.retry("b", after=DAY_S)
         await own.flush()
-        own.stores.note_untaken(is_new=True)
+        own.stores.track_analytics_backlog(is_new=True)
         await own.take()
         [part] = other.parts()
         assert [own.adopt(other, part), own.adopt(other, part)] == [1, 0]
@@ -324,7 +331,7 @@ async def test_a_copy_with_another_hash_count_tenant_or_day_is_refused(tmp_path)
             own.adopt(other, replace(part, files=(replace(part.files[0], rows=2), *part.files[1:])))
         for wrong in (replace(part, tenant="acme"), replace(part, day=1)):
             with pytest.raises(StoreDamaged, check=transcribed()):
-                own.do(chores.Adopt(wrong, "copy"))
+                own.do(jobs.AdoptPart(wrong, "copy"))
         assert own.ids() == []
 
 
@@ -334,31 +341,33 @@ async def test_a_file_from_before_a_column_has_null_there(tmp_path):
         await node.take()
         [part] = node.parts()
         older = replace(part, files=(replace(part.files[0], columns=len(EXECUTIONS.columns) - 1),))
-        assert node.sql(f"SELECT id, withheld FROM ({rows_in(EXECUTIONS, [part, older])}) ORDER BY 2") == [
+        assert node.sql(
+            f"SELECT id, withheld FROM ({select_from_parts(EXECUTIONS, [part, older])}) ORDER BY 2"
+        ) == [
             ("a", []),
             ("a", None),
         ]
 
 
 def test_numbers_are_a_set():
-    some, known = Numbers([1, 511, 512, 2**40]), Numbers([7])
+    some, known = ExecutionNumberSet([1, 511, 512, 2**40]), ExecutionNumberSet([7])
     assert not known.has_all(some.encoded())
     known.add_encoded(some.encoded())
     assert (len(known), known.has_all(some.encoded()), 2**40 in known, 2 in known) == (5, True, True, False)
 
 
-LOST = Gap(10.0, 20.0, "not_taken")
+LOST = DataGap(10.0, 20.0, "not_taken")
 
 
 @pytest.mark.parametrize(
     ("own", "others", "gaps"),
     [
-        (Coverage(0.0, (LOST,)), [Coverage(0.0, (LOST,)), Coverage(5.0)], ()),
-        (Coverage(0.0, (LOST,)), [Coverage(0.0, (Gap(19.0, 30.0, "disk"),))], (LOST,)),
-        (Coverage(0.0, (LOST,)), [Coverage(15.0)], (LOST,)),
-        (Coverage(0.0), [Coverage(0.0, (LOST,))], ()),
-        (Coverage(50.0), [Coverage(0.0, (LOST,)), Coverage(0.0, (LOST,))], (LOST,)),
-        (Coverage(50.0), [Coverage(0.0, (LOST,)), Coverage(0.0)], ()),
+        (TableCoverage(0.0, (LOST,)), [TableCoverage(0.0, (LOST,)), TableCoverage(5.0)], ()),
+        (TableCoverage(0.0, (LOST,)), [TableCoverage(0.0, (DataGap(19.0, 30.0, "disk"),))], (LOST,)),
+        (TableCoverage(0.0, (LOST,)), [TableCoverage(15.0)], (LOST,)),
+        (TableCoverage(0.0), [TableCoverage(0.0, (LOST,))], ()),
+        (TableCoverage(50.0), [TableCoverage(0.0, (LOST,)), TableCoverage(0.0, (LOST,))], (LOST,)),
+        (TableCoverage(50.0), [TableCoverage(0.0, (LOST,)), TableCoverage(0.0)], ()),
     ],
     ids=[
         "filled",
@@ -370,4 +379,4 @@ LOST = Gap(10.0, 20.0, "not_taken")
     ],
 )
 def test_after_copying_a_gap_is_named_unless_somebody_had_all_of_its_time(own, others, gaps):
-    assert together(own, others) == Coverage(0.0, gaps)
+    assert merge_coverage(own, others) == TableCoverage(0.0, gaps)

@@ -6,13 +6,13 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from node.features.analytics import answering, tables_of_cluster
-from node.features.analytics.answering import Answering, Place
-from node.features.analytics.inquiries import ListWorkflows
-from node.features.analytics.keeping import Upkeep
-from node.features.analytics.process.messages import Ended, Read
-from node.features.analytics.tables_of_cluster import TablesOfCluster
-from node.inquiry import Gap, Whose
+from node.analytics_query import DataGap, TenantScope
+from node.features.analytics import query_executor, query_router
+from node.features.analytics.analytics_queries import ListAnalyticsWorkflows
+from node.features.analytics.ingestion_manager import IngestionManager
+from node.features.analytics.process.messages import JobResponse, ReaderResult
+from node.features.analytics.query_executor import AnalyticsQueryExecutor, LeaderPosition
+from node.features.analytics.query_router import AnalyticsQueryRouter
 
 NOW = 1000.0
 
@@ -28,7 +28,7 @@ class IdleReaders:
         self.queries = 0
         self.prepare = done
 
-    def one(self, tenant, is_own):
+    def acquire(self, tenant, is_own):
         return self
 
     async def __aenter__(self):
@@ -37,9 +37,9 @@ class IdleReaders:
     async def __aexit__(self, *_):
         pass
 
-    async def do(self, job, s_max):
+    async def run_job(self, job, s_max):
         self.queries += 1
-        return Ended(msgspec.Raw(msgspec.msgpack.encode(Read(msgspec.Raw(b"\x90"), []))))
+        return JobResponse(msgspec.Raw(msgspec.msgpack.encode(ReaderResult(msgspec.Raw(b"\x90"), []))))
 
 
 def cluster(folder, **voters):
@@ -51,13 +51,13 @@ def cluster(folder, **voters):
         )
 
         async def place(*_, **__):
-            return msgspec.msgpack.encode(Place(int(NOW), NOW, list(voters)))
+            return msgspec.msgpack.encode(LeaderPosition(int(NOW), NOW, list(voters)))
 
         calls = SimpleNamespace(
             serve=lambda *_: None,
             call=place,
             reaches=lambda voter: True,
-            stream=lambda voter, method, payload: nodes[voter]._on_ask("", payload),
+            stream=lambda voter, method, payload: nodes[voter]._on_query("", payload),
         )
         node = SimpleNamespace(
             node_id=name,
@@ -68,15 +68,17 @@ def cluster(folder, **voters):
             voters=lambda: voters,
             full_voters=lambda: voters,
         )
-        tables = nodes[name] = TablesOfCluster(node)
+        tables = nodes[name] = AnalyticsQueryRouter(node)
         untaken = SimpleNamespace(executions=0, since=given.untaken)
         node.coordinator = SimpleNamespace(
             replica=SimpleNamespace(applied_index=int(given.applied)),
             state=SimpleNamespace(now=given.applied, rights=SimpleNamespace(texts={}, grants={})),
-            stores=SimpleNamespace(gap=None, unwritten=0, untaken=untaken, all_ended_in_memory=list),
+            stores=SimpleNamespace(
+                gap=None, unwritten=0, analytics_backlog=untaken, all_ended_in_memory=list
+            ),
             cluster_clock=SimpleNamespace(now=lambda: NOW),
         )
-        upkeep = Upkeep.__new__(Upkeep)
+        upkeep = IngestionManager.__new__(IngestionManager)
         vars(upkeep).update(
             folder=folder,
             is_open=True,
@@ -85,24 +87,29 @@ def cluster(folder, **voters):
             catch_up=done,
             gaps=list,
         )
-        copying = SimpleNamespace(gaps=given.gaps.copy, wait_looked=done)
+        copying = SimpleNamespace(gaps=given.gaps.copy, wait_for_first_comparison=done)
         tables.readers = IdleReaders()
-        tables._answering = Answering(node, node.coordinator, upkeep, copying, tables.readers)
+        tables._executor = AnalyticsQueryExecutor(node, node.coordinator, upkeep, copying, tables.readers)
     return nodes
 
 
 @pytest.fixture(autouse=True)
 def no_wait_for_the_replica(monkeypatch):
-    monkeypatch.setattr(answering, "_PLACE_S", 0.0)
+    monkeypatch.setattr(query_executor, "_LEADER_POSITION_TIMEOUT_S", 0.0)
 
 
-LAGS = [{"applied": 900.0}, {"untaken": 900.0}, {"has_leader": False}, {"gaps": [Gap(0.0, 900.0, "copying")]}]
+LAGS = [
+    {"applied": 900.0},
+    {"untaken": 900.0},
+    {"has_leader": False},
+    {"gaps": [DataGap(0.0, 900.0, "copying")]},
+]
 
 
 @pytest.mark.parametrize("lag", [{}, *LAGS])
 async def test_a_voter_answers_itself_only_if_it_is_current(tmp_path, lag):
     nodes = cluster(tmp_path, a=lag, b={"applied": 800.0}, c={})
-    freshness = (await nodes["a"].ask(ListWorkflows(), Whose("default"))).freshness
+    freshness = (await nodes["a"].run_query(ListAnalyticsWorkflows(), TenantScope("default"))).freshness
     assert (freshness.node, freshness.gaps) == ("c" if lag else "a", ())
     assert sum(each.readers.queries for each in nodes.values()) == 1
 
@@ -113,8 +120,10 @@ async def test_without_a_current_voter_the_least_lagging_one_answers_and_reports
     tmp_path, lag, others
 ):
     nodes = cluster(tmp_path, a=lag, **others)
-    freshness = (await nodes["b" if others else "a"].ask(ListWorkflows(), Whose("default"))).freshness
-    assert (freshness.node, freshness.gaps) == ("a", (Gap(freshness.complete_until, NOW, "behind"),))
+    freshness = (
+        await nodes["b" if others else "a"].run_query(ListAnalyticsWorkflows(), TenantScope("default"))
+    ).freshness
+    assert (freshness.node, freshness.gaps) == ("a", (DataGap(freshness.complete_until, NOW, "behind"),))
 
 
 async def test_a_voter_that_is_slow_to_decline_still_passes_the_query_on(tmp_path, monkeypatch):
@@ -126,6 +135,6 @@ async def test_a_voter_that_is_slow_to_decline_still_passes_the_query_on(tmp_pat
 
     nodes["a"].readers.prepare = start_for_a_minute
     with_clock = SimpleNamespace(get_running_loop=lambda: clock, timeout=asyncio.timeout)
-    monkeypatch.setattr(tables_of_cluster, "asyncio", with_clock)
-    freshness = (await nodes["a"].ask(ListWorkflows(), Whose("default"))).freshness
+    monkeypatch.setattr(query_router, "asyncio", with_clock)
+    freshness = (await nodes["a"].run_query(ListAnalyticsWorkflows(), TenantScope("default"))).freshness
     assert (freshness.node, freshness.gaps) == ("b", ())

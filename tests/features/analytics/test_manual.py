@@ -2,9 +2,9 @@
 
 import re
 
-from node.features.analytics.inquiries import Select
-from node.features.analytics.schema import TABLES, Rows
-from node.inquiry import WHY_MISSING
+from node.analytics_query import GAP_REASONS
+from node.features.analytics.analytics_queries import Select
+from node.features.analytics.schema import TABLES, RowBatch
 from tests.features.analytics.rig import tables_with
 from tests.unit.docs.analytics import DOCS, DOCUMENT, renewed
 
@@ -19,7 +19,7 @@ def test_it_has_every_column_as_the_schema_has_it():
 
 
 def test_it_explains_every_kind_of_gap():
-    assert [why for why in WHY_MISSING if f"| `{why}` |" not in STORAGE] == []
+    assert [why for why in GAP_REASONS if f"| `{why}` |" not in STORAGE] == []
 
 
 def test_its_queries_run(tmp_path):
@@ -27,6 +27,6 @@ def test_its_queries_run(tmp_path):
         r'analytics sql "([^"]*)"', GUIDE
     )
     assert len(queries) >= 4
-    with tables_with(tmp_path, Rows()) as tables:
+    with tables_with(tmp_path, RowBatch()) as tables:
         for sql in queries:
             assert Select(sql, params={"shop": "a"}).answer(tables).columns

@@ -12,27 +12,27 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.members import Member
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Limits
-from node.features.analytics.process.engine import connect, rows_in
+from node.features.analytics.process.engine import connect, select_from_parts
 from node.features.analytics.schema import EXECUTIONS, STEPS, WAITS
-from node.features.analytics.store import writing
+from node.features.analytics.store import part_writer
+from node.language.messages import Resources, ResourceSize, StepPolicy, Usage
+from node.language.policies.resources import GIB
 from tests.features.analytics.rig import tables_with, write_parts
 from tests.features.analytics.test_rows import LOOP, kinds, machine_of, ran, rows_of
 from tests.property.coordinator.test_state_machine import Driver, plans
 from tests.seeds import examples
 from tests.unit.coordinator.plans import chain, failed, spawns
-from workflow.messages import Resources, Size, StepPolicy, Usage
-from workflow.resources import GIB
 
 S = 10**6
-BIG = StepPolicy(resources=Resources(Size(2000, 3 * GIB, (("gpu", 1),)), 12 * GIB))
+BIG = StepPolicy(resources=Resources(ResourceSize(2000, 3 * GIB, (("gpu", 1),)), 12 * GIB))
 
 
 def with_spot(machine):
-    worker = Member("n2", "b:1", "b:2", "worker", "1", 1, None, {"class": "spot"}, level=LEVEL)
-    machine.do(c.CreateToken(b"t" * 32, "worker", 1e9, 1, ""), c.Admit(b"t" * 32, worker))
+    worker = ClusterMember("n2", "b:1", "b:2", "worker", "1", 1, None, {"class": "spot"}, level=LEVEL)
+    machine.do(c.CreateToken(b"t" * 32, "worker", 1e9, 1, ""), c.AdmitMember(b"t" * 32, worker))
     return machine
 
 
@@ -106,13 +106,13 @@ def test_a_file_without_the_columns_has_null_there_and_is_merged_with_others(tmp
     )
     with contextlib.chdir(tmp_path), contextlib.closing(connect()) as connection:
         with monkeypatch.context() as patch:
-            patch.setattr(writing, "TABLES", (EXECUTIONS, earlier, WAITS))
+            patch.setattr(part_writer, "TABLES", (EXECUTIONS, earlier, WAITS))
             parts = write_parts(rows)
         parts += write_parts(rows)
-        merged = writing.write_again(connection, Path("work"), parts)
-        writing.put_in_place(merged)
+        merged = part_writer.rewrite_parts(connection, Path("work"), parts)
+        part_writer.move_into_place(merged)
         for some in (parts, [merged.part]):
-            sql = f"SELECT count(*), count(lost), sum(occupied['slots']) FROM ({rows_in(STEPS, some)})"
+            sql = f"SELECT count(*), count(lost), sum(occupied['slots']) FROM ({select_from_parts(STEPS, some)})"
             assert connection.execute(sql).fetchall() == [(4, 2, 103)]
 
 

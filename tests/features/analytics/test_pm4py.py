@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from node.features.analytics.exchange.inquiries import Export
-from node.features.analytics.insights.inquiries import FindPaths
-from node.features.analytics.insights.scope import Scope
+from node.features.analytics.exchange.analytics_queries import ExportExecutions
+from node.features.analytics.insights.analytics_queries import FindPaths
+from node.features.analytics.insights.scope import InsightScope
 from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, imported, needs_others, shop
 from tests.features.analytics.rig import tables_with
 
@@ -22,10 +22,10 @@ BPI_2012 = os.environ.get("THAIYYAL_BPI_2012")
 PUBLIC = Path(__file__).resolve().parents[3] / "build/tools/logs/node_modules/pm4js/examples/input_data"
 LOGS = [REPAIRS, *([Path(BPI_2012)] if BPI_2012 else []), *sorted(PUBLIC.glob("*.xes"))]
 EXPORTS = {
-    "attempts.xes": Export("xes", "order", -math.inf, math.inf),
-    "starts.xes": Export("xes", None, -math.inf, math.inf, starts=True),
-    "order.json": Export("ocel", "order", -math.inf, math.inf, tags=("shop", "lane")),
-    "all.json": Export("ocel", None, -math.inf, math.inf),
+    "attempts.xes": ExportExecutions("xes", "order", -math.inf, math.inf),
+    "starts.xes": ExportExecutions("xes", None, -math.inf, math.inf, starts=True),
+    "order.json": ExportExecutions("ocel", "order", -math.inf, math.inf, tags=("shop", "lane")),
+    "all.json": ExportExecutions("ocel", None, -math.inf, math.inf),
 }
 
 
@@ -46,7 +46,7 @@ def theirs(tmp_path_factory):
 def found_in(tmp_path, log):
     """(cases, events, variants)."""
     with imported(tmp_path, log.read_bytes()) as (converted, tables):
-        found = FindPaths(Scope("log/x"), limit=10_000).answer(tables)
+        found = FindPaths(InsightScope("log/x"), limit=10_000).answer(tables)
     return (
         found.executions,
         converted.events,

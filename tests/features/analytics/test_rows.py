@@ -8,17 +8,17 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.operations import forked
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import WAITS_MAX, Limits, encode_execution
-from node.features.analytics.making.rows import add_rows
-from node.features.analytics.making.timeline import Layout
-from node.features.analytics.schema import Rows
+from node.features.analytics.row_builders.rows import add_rows
+from node.features.analytics.row_builders.timeline import PlanLookup
+from node.features.analytics.schema import RowBatch
+from node.language.messages import Concurrency, RateLimit, StepPolicy, Usage
 from tests.property.coordinator.test_operations_laws import Steered
 from tests.property.coordinator.test_state_machine import plans
 from tests.seeds import examples
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, retrying, spawns, waits
-from workflow.messages import Concurrency, RateLimit, StepPolicy, Usage
 
 KINDS = ("queued_s", "limited_s", "waited_s", "ran_s", "retried_s")
 
@@ -45,8 +45,8 @@ def fire(machine, x, segment, after, path=()):
 
 def rows_of(x, plan):
     assert x.status, "it has ended"
-    rows = Rows()
-    add_rows(rows, x, Layout(plan))
+    rows = RowBatch()
+    add_rows(rows, x, PlanLookup(plan))
     return rows
 
 
@@ -163,7 +163,7 @@ def test_pauses_are_waits_for_something_outside_and_any_number_of_them_adds_up_i
     x = machine.start(plan)
     for turn in range(40):
         held = machine.do(c.Pause(x.id, "ann", "", f"p{turn}"), after=1).held
-        machine.do(*[c.Held(*each) for each in held])
+        machine.do(*[c.AttemptWithheld(*each) for each in held])
         machine.do(c.Resume(x.id, "ann", "", f"r{turn}"), after=10)
     machine.report(x, 0, ran(plan, 0), after=1)
     rows = rows_of(x, plan)
@@ -176,7 +176,7 @@ def test_a_dead_letter_and_the_time_until_a_retry_are_trying_again():
     machine = machine_of(plan)
     x = machine.start(plan)
     machine.report(x, 0, fails("s0"), after=1)
-    machine.do(c.PurgeLetters([machine.attempt(x, 0).dead]), after=100)
+    machine.do(c.PurgeDeadLettersCommand([machine.attempt(x, 0).dead]), after=100)
     once = rows_of(x, plan)
     assert (once.executions[0].status, once.executions[0].error_step) == ("failed", "s0")
     machine.do(c.Revive(x.id, encode_execution(machine.finished.pop(x.id)), "ann", "", "k"), after=50)
@@ -263,7 +263,7 @@ def test_a_fork_of_the_moment_in_which_its_origin_ended_has_no_row_for_what_it_t
     program = machine.state.definitions[plan.hash].program
     machine.report(origin, 0, ran(plan, 0), after=1)
     machine.report(origin, 1, ran(plan, 1), after=0)
-    made = forked(origin, program, "s1", id="fork", inputs=None, results={})
+    made = build_fork(origin, program, "s1", id="fork", inputs=None, results={})
     assert not isinstance(made, str), made
     fork = c.Fork(made.id, encode_execution(made), "s1", made.tenant, "", "", None)
     x = machine.do(fork, after=0).answers[0].execution

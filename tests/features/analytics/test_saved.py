@@ -5,26 +5,31 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.state.effects import Refused
-from node.features.analytics.saved import state
-from node.features.analytics.saved.inquiries import CheckQueries
-from node.features.analytics.saved.state import DeleteQuery, Panel, PutDashboard, PutQuery
-from node.features.analytics.schema import Rows
+from node.coordinator.state.effects import CommandRefused
+from node.features.analytics.saved_queries import state
+from node.features.analytics.saved_queries.analytics_queries import CheckQueries
+from node.features.analytics.saved_queries.state import (
+    DashboardPanel,
+    DeleteSavedQuery,
+    PutDashboard,
+    PutSavedQuery,
+)
+from node.features.analytics.schema import RowBatch
 from tests.features.analytics.rig import tables_with
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
 
 
 def query(name, sql="select 1", tenant="shop"):
-    return PutQuery(tenant, name, sql, "", "ann")
+    return PutSavedQuery(tenant, name, sql, "", "ann")
 
 
 def dashboard(name, sql="select 1", tenant="shop"):
-    return PutDashboard(tenant, name, "", (Panel("", "", sql, "table"),), "ann")
+    return PutDashboard(tenant, name, "", (DashboardPanel("", "", sql, "table"),), "ann")
 
 
 def limits(machine, *commands):
-    return [each.limit for each in machine.do(*commands).answers if isinstance(each, Refused)]
+    return [each.limit for each in machine.do(*commands).answers if isinstance(each, CommandRefused)]
 
 
 @pytest.mark.parametrize(("put", "limit"), [(query, "saved_queries_max"), (dashboard, "dashboards_max")])
@@ -43,10 +48,10 @@ def test_bytes_are_counted_and_not_characters(put):
 
 
 def test_only_dashboards_of_its_own_tenant_hold_a_query():
-    machine, panels = Machine(), (Panel("", "q", "", "bars"),)
+    machine, panels = Machine(), (DashboardPanel("", "q", "", "bars"),)
     machine.do(query("q"), query("q", tenant="other"))
     machine.do(*(PutDashboard("shop", f"d{number}", "", panels, "ann") for number in range(7)))
-    held, gone = machine.do(DeleteQuery("shop", "q"), DeleteQuery("other", "q")).answers
+    held, gone = machine.do(DeleteSavedQuery("shop", "q"), DeleteSavedQuery("other", "q")).answers
     assert "d0, d1, d2, d3, d4 and 2 more" in held.message
     assert gone is None
 
@@ -61,7 +66,7 @@ def test_sql_is_bound_and_not_run(tmp_path):
         "select * from step": "does not exist",
     }
     forbidden = ["select 1; select 2", "drop view steps", "select * from read_text('x')", "-- nothing"]
-    with tables_with(tmp_path, Rows()) as tables:
+    with tables_with(tmp_path, RowBatch()) as tables:
         faults = CheckQueries(list(expected)).answer(tables)
         assert list(CheckQueries(forbidden).answer(tables)) == [transcribed()] * 4
     for (sql, words), fault in zip(expected.items(), faults, strict=True):

@@ -9,16 +9,23 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.coordinator.checking import check_payload
 from node.coordinator.compiler import language_compiler
+from node.coordinator.payload_validation import check_payload
 from node.coordinator.state.state import decode_control, decode_execution
 from node.errors import Conflict, Overloaded, RequestInvalid, TooLarge, Unavailable
-from node.features.analytics.inquiries import Select
-from node.features.analytics.making.facts import Facts, fact_reader
-from node.features.analytics.schema import Rows
-from node.worker.door import Door, StepRefused, Visit, may_pass
+from node.features.analytics.analytics_queries import Select
+from node.features.analytics.row_builders.facts import EvaluatedFacts, fact_reader
+from node.features.analytics.schema import RowBatch
+from node.language.catalogue.steps import ENTRIES
+from node.language.steps.base import StepType
+from node.worker.broker.access_broker import (
+    AccessBroker,
+    AccessSession,
+    StepRefused,
+    is_retryable_broker_error,
+)
 from node.worker.messages import SegmentKind, TaskFrame
-from node.worker.user_steps import BUILTIN_NAMES
+from node.worker.python_steps.user_steps import BUILTIN_NAMES
 from tests.cluster_process import running_cluster
 from tests.features.analytics.rig import tables_with
 from tests.level2_rig import level2, output
@@ -27,8 +34,6 @@ from tests.node_process import node, run_cli
 from tests.process.test_sealing import found_in_files
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from workflow.catalogue.steps import ENTRIES
-from workflow.steps.base import StepType
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 WHO = "xyzzy48211@example.org"
@@ -111,8 +116,8 @@ def test_a_wrong_query_is_not_tried_again(served, sql, code, text):
 
 
 def test_a_node_that_is_busy_or_away_is_worth_another_attempt():
-    assert may_pass(Overloaded("busy", limit="queries_waiting_max"))
-    assert may_pass(Unavailable("no voter"))
+    assert is_retryable_broker_error(Overloaded("busy", limit="queries_waiting_max"))
+    assert is_retryable_broker_error(Unavailable("no voter"))
 
 
 def test_a_marked_parameter_is_in_no_file_and_in_no_error_that_everybody_reads(served):
@@ -137,13 +142,13 @@ def test_facts_of_marked_values_are_left_out_also_after_a_record_was_sealed_anew
     }
     register(served, "late", *steps, facts=facts)
     id = run(served, "late", who="ann", n=1)["id"]
-    assert facts_in_history(served, id) == Facts(
+    assert facts_in_history(served, id) == EvaluatedFacts(
         {"who": "ann", "hello": "6", "n": "1"}, {"hello": 6, "n": 1}, ("card",)
     )
     with served.client() as client:
         client.marks.put("late", subjects=["inputs.who"])
         assert client.marks.reseal("late").sealed == 1
-    assert facts_in_history(served, id) == Facts({"n": "1"}, {"n": 1}, ("card", "who", "hello"))
+    assert facts_in_history(served, id) == EvaluatedFacts({"n": "1"}, {"n": 1}, ("card", "who", "hello"))
 
 
 @pytest.mark.skipif(not IS_SOAK, reason="another node")
@@ -152,7 +157,7 @@ def test_where_all_values_are_sealed_there_are_no_facts_and_the_step_works(tmp_p
         workflow = asking(sql="SELECT $a AS a", params={"a": "{{ inputs.a }}"})
         view = ended(sealing.request, workflow | {"facts": {"a": "inputs.a", "b": "inputs.b ?? 1"}}, a=2)
         assert view["final_output"]["rows"] == [{"a": 2}]
-        assert facts_in_history(sealing, view["id"]) == Facts({}, {}, ("a", "b"))
+        assert facts_in_history(sealing, view["id"]) == EvaluatedFacts({}, {}, ("a", "b"))
 
 
 def test_rules_that_hide_a_workflow_keep_the_step_from_its_author_and_its_starter(served):
@@ -202,10 +207,10 @@ def test_a_step_on_a_node_without_a_history_is_answered_by_a_voter(tmp_path):
 
 async def test_the_door_gives_rows_to_analytics_steps_alone_and_nothing_else_to_them():
     kind = SegmentKind(True, "ask", "analytics", 2, 2, python_steps=("own",), analytics_steps=("ask",))
-    visit = Visit(TaskFrame(None), ("x", 0, (), 1), kind)
+    visit = AccessSession(TaskFrame(None), ("x", 0, (), 1), kind)
     for name, what in (("own", "rows"), ("ask", "secret")):
         with pytest.raises(StepRefused, check=transcribed()):
-            await Door(None).give(visit, name, what, "{}")
+            await AccessBroker(None).handle_request(visit, name, what, "{}")
 
 
 def test_without_a_node_it_says_that_it_needs_one(tmp_path):
@@ -258,7 +263,7 @@ def test_a_trial_of_the_editor_runs_the_query(served):
 def test_parameters_are_values_of_their_kinds_and_the_statement_is_checked_all_the_same(tmp_path):
     params = {"T": "'); --", "n": 2, "f": 0.5, "b": True, "z": None, "all": ["a", "b"], "unused": 1}
     sql = "/* ; */ SELECT 'é;', $t, $f, $b, $z, 'b' IN $all, to_days($n) FROM range(9) LIMIT $n ; -- (the end"
-    with tables_with(tmp_path, Rows()) as tables:
+    with tables_with(tmp_path, RowBatch()) as tables:
         rows = json.loads(Select(sql, params=params).answer(tables).rows)
         assert rows == [["é;", "'); --", 0.5, True, None, True, 172_800]] * 2
         assert Select("SELECT $n -- no end", params=params).answer(tables).count == 1

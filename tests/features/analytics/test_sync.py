@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.analytics import syncing
-from cli.analytics.syncing import Wishes
-from cli.exits import Stop
+from cli.analytics import directory_sync
+from cli.analytics.directory_sync import DirectorySyncOptions
+from cli.common.exits import Stop
 from node.features.analytics.schema import TABLES
 from tests.features.analytics.exchange_rig import REPAIRS, asked_of_others, needs_others, send
 from tests.features.analytics.hands import QUICK, rows
@@ -17,9 +17,9 @@ from tests.node_process import ROOT, run_cli
 from tests.node_process import node as running
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal.analytics_files import AnalyticsFiles
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.api.analytics.files import AnalyticsFiles
 from thaiyyal.client import Client, SyncClient
-from thaiyyal.connection import Connection
 
 SLOW = {"language": 2, "nodes": [{"id": "nap", "type": "delay", "data": {"duration": "20ms"}}]}
 QUESTIONS = [  # others.py has them in the words of polars
@@ -56,9 +56,9 @@ def renew(node):
 
 
 async def sync(node, directory, kind=AnalyticsFiles, **wishes):
-    connection = Connection(node.address, token=None, tenant=None, ca=None, retry=None)
+    connection = ClusterConnection(node.address, token=None, tenant=None, ca=None, retry=None)
     try:
-        return await syncing.sync(kind(connection), directory, Wishes(**wishes), print)
+        return await directory_sync.sync(kind(connection), directory, DirectorySyncOptions(**wishes), print)
     finally:
         await connection.close()
 
@@ -86,7 +86,7 @@ async def check_copy(node, directory):
 
 async def test_a_copy_gets_what_is_new_and_loses_what_is_valid_no_more_but_nothing_foreign(node, tmp_path):
     first = await sync(node, tmp_path)
-    assert (first.fetched, (await sync(node, tmp_path)).fetched) == (len(first.valid.files), 0)
+    assert (first.fetched, (await sync(node, tmp_path)).fetched) == (len(first.manifest.files), 0)
     foreign = tmp_path / "steps/tenant=default/day=2011-10-01/0123456789abcdef.parquet"
     foreign.write_bytes(b"mine")
     renew(node)
@@ -115,7 +115,7 @@ async def test_files_that_go_meanwhile_or_come_spoilt_are_asked_for_anew(node, t
             await super().read_file((lambda piece: write(piece[::-1])) if trouble else write, files, file)
 
     done = await sync(node, tmp_path, Troubled)
-    assert (troubles, done.fetched) == ([], len(done.valid.files))
+    assert (troubles, done.fetched) == ([], len(done.manifest.files))
     await check_copy(node, tmp_path)
 
 
@@ -147,10 +147,10 @@ async def test_a_run_that_is_cut_off_leaves_a_valid_list_and_the_next_one_tidies
 
 
 async def test_a_copy_whose_voter_has_left_goes_on_with_another(node, tmp_path):
-    voter = (await sync(node, tmp_path)).valid.node
+    voter = (await sync(node, tmp_path)).manifest.node
     file = tmp_path / "_valid.json"
     file.write_text(file.read_text().replace(voter, "gone"))
-    assert (await sync(node, tmp_path)).valid.node == voter
+    assert (await sync(node, tmp_path)).manifest.node == voter
 
 
 async def test_a_copy_is_not_given_up_for_something_else_or_for_less(node, tmp_path):
@@ -170,7 +170,7 @@ async def test_a_copy_is_not_given_up_for_something_else_or_for_less(node, tmp_p
     for voter in (Behind, Lagging):
         with pytest.raises(Stop, match="--accept-gaps"):
             await sync(node, tmp_path, voter)
-    with syncing._locked(tmp_path), pytest.raises(Stop, check=transcribed()):
+    with directory_sync._locked(tmp_path), pytest.raises(Stop, check=transcribed()):
         await sync(node, tmp_path)
     await check_copy(node, tmp_path)
     await sync(node, tmp_path, Behind, accepts_gaps=True)

@@ -9,18 +9,18 @@ import statistics
 import pytest
 
 from node.features.analytics.insights import time_spent
-from node.features.analytics.insights.inquiries import SplitTime
-from node.features.analytics.insights.sampling import chosen, parts_max, parts_of
-from node.features.analytics.insights.scope import Scope
-from node.features.analytics.schema import EXECUTIONS, STEPS, Rows, WaitRow
+from node.features.analytics.insights.analytics_queries import GetTimeBreakdown
+from node.features.analytics.insights.sampling import buckets_max, sample_by_size, split_into_buckets
+from node.features.analytics.insights.scope import InsightScope
+from node.features.analytics.schema import EXECUTIONS, STEPS, RowBatch, WaitRow
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 
-DAY = Scope("order", MONDAY, MONDAY + 86_400)
+DAY = InsightScope("order", MONDAY, MONDAY + 86_400)
 
 
 def test_steps_of_the_critical_path_and_waits_of_the_whole_add_up_to_the_five_kinds(tmp_path):
-    rows = Rows()
+    rows = RowBatch()
     tried = ("pay", 1.0, {"status": "retried", "queued_s": 0.5, "retried_s": 2.0})
     beside = ("mail", 3.0, {"critical": False})
     x = add(rows, MONDAY + 10, [tried, ("pay", 2.0, {"attempt": 2, "limited_s": 1.0}), beside])
@@ -30,13 +30,13 @@ def test_steps_of_the_critical_path_and_waits_of_the_whole_add_up_to_the_five_ki
     )
     add(rows, MONDAY + 7200, [("pay", 1.5, {"status": "failed", "waited_s": 6.0})], status="failed")
     with tables_with(tmp_path, rows, now=MONDAY + 10**6) as tables:
-        found = SplitTime(DAY).answer(tables)
+        found = GetTimeBreakdown(DAY).answer(tables)
     assert (found.executions, found.failed, found.median_s) == (2, 1, 9.0)
     assert found.kinds == [0.0, 2.5, 3.0, 1.75, 1.75]
     assert found.outside_steps == [0.0, 2.0, 0.0, 0.0, 0.0]
     assert found.steps == [
-        time_spent.StepTime("pay", 3, 3, 2, [0.0, 0.5, 3.0, 1.75, 1.75]),
-        time_spent.StepTime("mail", 1, 0, 0, [0.0] * 5),
+        time_spent.StepTimeBreakdown("pay", 3, 3, 2, [0.0, 0.5, 3.0, 1.75, 1.75]),
+        time_spent.StepTimeBreakdown("mail", 1, 0, 0, [0.0] * 5),
     ]
     assert [(p.since - MONDAY, p.failed, p.p95_s) for p in found.series if p.executions] == [
         (0, 0, 10.5),
@@ -47,7 +47,7 @@ def test_steps_of_the_critical_path_and_waits_of_the_whole_add_up_to_the_five_ki
 
 
 def test_the_totals_of_a_version_leave_out_migrated_executions(tmp_path):
-    rows = Rows()
+    rows = RowBatch()
     add(rows, MONDAY, [("a", 1.0)])
     add(rows, MONDAY, [("a", 50.0), ("a", 4.0)], version=2)
     rows.steps[1].version = rows.executions[1].migrated_from = 1
@@ -55,12 +55,12 @@ def test_the_totals_of_a_version_leave_out_migrated_executions(tmp_path):
     with tables_with(tmp_path, rows, now=MONDAY + 60) as tables:
         for version, seconds in [(1, 1.0), (2, 2.0), (None, 57.0)]:
             for table in (EXECUTIONS, STEPS):
-                source = Scope("order", DAY.since, DAY.until, version).rows_of(table)
+                source = InsightScope("order", DAY.since, DAY.until, version).from_clause(table)
                 assert tables.rows(f"SELECT sum(ran_s) FROM {source}", "order") == [(seconds,)]
 
 
 def test_only_runs_of_the_workflow_the_version_and_the_period_count(tmp_path):
-    rows = Rows()
+    rows = RowBatch()
     for at, more in [
         (0, {}),
         (5, {"version": 2}),
@@ -75,14 +75,14 @@ def test_only_runs_of_the_workflow_the_version_and_the_period_count(tmp_path):
     with tables_with(tmp_path, rows, now=MONDAY + 60) as tables:
         for scope, count in [
             (DAY, 2),
-            (Scope("order", DAY.since, DAY.until, 2), 1),
-            (Scope("order", MONDAY), 3),
-            (Scope("order", MONDAY * 2), 0),
-            (Scope("it's"), 1),
-            (Scope("log/old"), 2),
-            (Scope("none"), 0),
+            (InsightScope("order", DAY.since, DAY.until, 2), 1),
+            (InsightScope("order", MONDAY), 3),
+            (InsightScope("order", MONDAY * 2), 0),
+            (InsightScope("it's"), 1),
+            (InsightScope("log/old"), 2),
+            (InsightScope("none"), 0),
         ]:
-            found = SplitTime(scope).answer(tables)
+            found = GetTimeBreakdown(scope).answer(tables)
             counts = (
                 found.executions,
                 sum(s.attempts for s in found.steps),
@@ -94,7 +94,7 @@ def test_only_runs_of_the_workflow_the_version_and_the_period_count(tmp_path):
 def test_a_sample_says_that_it_is_one_and_blames_the_step_that_had_a_bad_quarter_of_an_hour(
     tmp_path, monkeypatch
 ):
-    rows, chance = Rows(), random.Random(1)
+    rows, chance = RowBatch(), random.Random(1)
     for at in range(0, 86_400, 15):
         is_bad = 36_000 <= at < 36_900
         add(
@@ -103,10 +103,10 @@ def test_a_sample_says_that_it_is_one_and_blames_the_step_that_had_a_bad_quarter
             [("a", chance.uniform(1, 3)), ("b", 200.0 if is_bad else chance.uniform(0.5, 1.5))],
         )
     with tables_with(tmp_path, rows, now=DAY.until) as tables:
-        exact = SplitTime(DAY).answer(tables)
+        exact = GetTimeBreakdown(DAY).answer(tables)
         monkeypatch.setattr(time_spent, "executions_exact_max", 5759)
         monkeypatch.setattr(time_spent, "attempts_exact_max", 4000)
-        found = SplitTime(DAY).answer(tables)
+        found = GetTimeBreakdown(DAY).answer(tables)
     assert (exact.quantiles_of, exact.steps_of, found.quantiles_of) == (1, 1, 1 / 32)
     assert exact.median_s == pytest.approx(statistics.median(x.duration_s for x in rows.executions))
     assert [x.id for x in exact.slowest] == [
@@ -131,7 +131,7 @@ def test_a_sample_says_that_it_is_one_and_blames_the_step_that_had_a_bad_quarter
     ],
 )
 def test_parts_begin_at_round_times(since, until, parts):
-    assert parts_of(since, until) == parts
+    assert split_into_buckets(since, until) == parts
 
 
 def test_parts_cover_any_period_and_are_bounded():
@@ -139,9 +139,9 @@ def test_parts_cover_any_period_and_are_bounded():
     for _ in range(2000):
         since = chance.uniform(-6e10, 2e9)
         until = since + math.exp(chance.uniform(0, 26))
-        first, width_s, count = parts_of(since, until)
+        first, width_s, count = split_into_buckets(since, until)
         assert first <= since <= until <= first + width_s * count
-        assert count <= parts_max
+        assert count <= buckets_max
 
 
 @pytest.mark.parametrize(
@@ -154,4 +154,4 @@ def test_parts_cover_any_period_and_are_bounded():
     ],
 )
 def test_what_stands_out_is_chosen_for_itself_and_the_rest_stands_for_its_like(sizes, count, weights):
-    assert chosen(sizes, count) == weights
+    assert sample_by_size(sizes, count) == weights

@@ -12,10 +12,10 @@ import pytest
 
 from node.errors import RequestInvalid, TooLarge
 from node.features.analytics import limits
-from node.features.analytics.inquiries import Select
+from node.features.analytics.analytics_queries import Select
 from node.features.analytics.process.engine import connect
-from node.features.analytics.process.tables import Tables
-from node.features.analytics.schema import ExecutionRow, Rows
+from node.features.analytics.process.tables import AnalyticsViews
+from node.features.analytics.schema import ExecutionRow, RowBatch
 from tests.features.analytics.rig import write_parts
 from tests.transcripts import transcribed
 
@@ -86,7 +86,7 @@ def place(tmp_path_factory):
     rows = [ExecutionRow(id, 1, *where, None, "run", "completed", 0, 1_500_000, 1.5) for id, *where in whose]
     (folder / "secret.csv").write_text("foreign\n")
     with contextlib.chdir(folder):
-        own, other = write_parts(Rows(rows))
+        own, other = write_parts(RowBatch(rows))
     names = {"own": own.path("executions"), "other": other.path("executions"), "folder": folder}
     return folder, own, names | {"name": other.file_name("executions")}
 
@@ -96,7 +96,7 @@ def tables_of_acme(place, workflows=None):
     folder, own, _ = place
     before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
     with contextlib.chdir(folder), contextlib.closing(connect()) as connection:
-        yield Tables(connection, Path("work"), [own], now=0.0, workflows=workflows)
+        yield AnalyticsViews(connection, Path("work"), [own], now=0.0, workflows=workflows)
     assert {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()} == before
 
 

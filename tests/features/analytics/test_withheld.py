@@ -6,10 +6,10 @@ from contextlib import closing
 
 import pytest
 
-from node.features.analytics.making.facts import Facts
-from node.features.analytics.schema import EXECUTIONS, TABLES, ExecutionRow, Rows
-from node.features.analytics.store import chores, taking, writing
-from node.features.analytics.store.catalog import REMOVALS_CHECKED, Catalog
+from node.features.analytics.row_builders.facts import EvaluatedFacts
+from node.features.analytics.schema import EXECUTIONS, TABLES, ExecutionRow, RowBatch
+from node.features.analytics.store import ingestion, jobs, part_writer
+from node.features.analytics.store.catalog import REMOVALS_CHECKED, PartCatalog
 from node.features.analytics.withheld import withheld_from_query
 from node.identity.master_keys import new_key_text
 from tests.embedded_node import embedded_node, run_cli
@@ -107,13 +107,17 @@ async def test_facts_that_the_last_release_removed_are_restored_unless_they_are_
     is_classified = cause != "correction"
 
     def facts_of(x):
-        return Facts({}, {}, ("total",)) if x.id == "corrected" else Facts({"total": "5"}, {"total": 5.0})
+        return (
+            EvaluatedFacts({}, {}, ("total",))
+            if x.id == "corrected"
+            else EvaluatedFacts({"total": "5"}, {"total": 5.0})
+        )
 
     async with voter(tmp_path) as node:
         for id in ("expired", "earlier", "corrected"):
             node.run(id, workflow_id="order")
         with monkeypatch.context() as older:
-            older.setattr(writing, "TABLES", TABLES_OF_0_22)
+            older.setattr(part_writer, "TABLES", TABLES_OF_0_22)
             await node.take()  # These rows have no facts, as after a removal.
         with closing(sqlite3.connect(node.folder / "catalog.db")) as catalog, catalog:
             plan = b"another plan" if cause == "expired version" else PLAN.hash
@@ -122,10 +126,10 @@ async def test_facts_that_the_last_release_removed_are_restored_unless_they_are_
             catalog.execute("DELETE FROM meta WHERE name = ?", (REMOVALS_CHECKED,))
         with closing(sqlite3.connect(node.history)) as history, history:
             history.execute("DELETE FROM executions WHERE id = 'expired'")
-        monkeypatch.setattr(taking, "fact_reader", lambda payload, plan: facts_of)
-        monkeypatch.setattr(taking, "was_corrected", lambda x: cause != "data mark")
+        monkeypatch.setattr(ingestion, "fact_reader", lambda payload, plan: facts_of)
+        monkeypatch.setattr(ingestion, "has_operator_values", lambda x: cause != "data mark")
         if cause == "definition":
-            monkeypatch.setattr(taking.Classification, "classified", lambda self, x, facts, **_: facts)
+            monkeypatch.setattr(ingestion.FactClassifier, "classified", lambda self, x, facts, **_: facts)
 
         node.restart_keeper()
         node.run("later", workflow_id="order")
@@ -137,21 +141,23 @@ async def test_facts_that_the_last_release_removed_are_restored_unless_they_are_
             ("corrected", None, ["total"]),
             ("later", 5.0, []),
         ]
-        assert bool(node.look(Catalog.suspended_removals)) != is_classified
+        assert bool(node.look(PartCatalog.suspended_removals)) != is_classified
         node.restart_keeper()
-        assert not node.do(chores.Tidy()).wants_history
+        assert not node.do(jobs.MaintainParts()).wants_history
 
 
 async def test_files_of_the_last_release_are_copied_and_compacted_with_newer_ones(tmp_path, monkeypatch):
-    monkeypatch.setattr(taking, "fact_reader", lambda payload, plan: lambda x: Facts({"a": "5"}, {"a": 5.0}))
+    monkeypatch.setattr(
+        ingestion, "fact_reader", lambda payload, plan: lambda x: EvaluatedFacts({"a": "5"}, {"a": 5.0})
+    )
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
     async with voter(tmp_path / "old") as old, voter(tmp_path / "new") as new:
         old.run("first", workflow_id="order")
         with monkeypatch.context() as older:
-            older.setattr(writing, "TABLES", TABLES_OF_0_22)
+            older.setattr(part_writer, "TABLES", TABLES_OF_0_22)
             await old.take()
-        new.do(chores.Tidy())
+        new.do(jobs.MaintainParts())
         with closing(sqlite3.connect(new.folder / "catalog.db")) as catalog, catalog:
             catalog.execute("INSERT INTO sealed VALUES ('default', 'order', 'a', x'00', 1e9)")
         assert new.adopt(old, *old.parts()) == 1
@@ -160,7 +166,7 @@ async def test_files_of_the_last_release_are_copied_and_compacted_with_newer_one
         old.run("second", workflow_id="order")
         await old.take()
         old.machine.now += 3 * DAY_S
-        old.do(chores.Tidy())
+        old.do(jobs.MaintainParts())
         assert len(old.parts()) == 1
         assert old.sql("SELECT id, figures['a'] FROM executions") == [("first", 5.0), ("second", 5.0)]
 
@@ -172,7 +178,7 @@ def test_a_response_lists_the_withheld_values_that_its_query_may_read_and_its_ca
             [("order", ["a", "b", "steps.input_hash"]), ("hidden", ["c"])]
         )
     ]
-    with tables_with(tmp_path, Rows(rows, [], []), workflows=[("default", "order")]) as tables:
+    with tables_with(tmp_path, RowBatch(rows, [], []), workflows=[("default", "order")]) as tables:
         for sql, expected in {
             "SELECT count(*) FROM executions": [],
             "SELECT sum(figures['b']) FROM executions": ["b"],

@@ -7,10 +7,10 @@ import re
 import pytest
 
 from node.errors import RequestInvalid, TooLarge
-from node.features.analytics.exchange import importing, limits
-from node.features.analytics.exchange.cases import Cases
-from node.features.analytics.exchange.xes_reading import XesReader
-from node.features.analytics.schema import Rows
+from node.features.analytics.exchange import limits, xes_import
+from node.features.analytics.exchange.case_converter import CaseConverter
+from node.features.analytics.exchange.xes_reader import XesReader
+from node.features.analytics.schema import RowBatch
 from tests.features.analytics.exchange_rig import REPAIRS, imported
 from tests.transcripts import transcribed
 
@@ -22,7 +22,7 @@ RETURN = "prüfen & return"
 def read(tmp_path):
     def read(content):
         (tmp_path / "log").write_bytes(content.encode() if isinstance(content, str) else content)
-        cases, rows = Cases("t", "log/x"), Rows()
+        cases, rows = CaseConverter("t", "log/x"), RowBatch()
         for trace in XesReader(tmp_path / "log").traces():
             cases.add(trace, rows)
         return rows, cases.notes
@@ -45,7 +45,7 @@ def log(*traces):
 
 
 def test_a_path_has_every_event_and_a_step_is_one_carrying_out(tmp_path, monkeypatch):
-    monkeypatch.setattr(importing, "_EVENTS_AT_ONCE", 8)
+    monkeypatch.setattr(xes_import, "_EVENTS_PER_BATCH", 8)
     with imported(tmp_path, TEXT) as (converted, tables):
         assert (converted.part.executions, converted.events, converted.notes) == (4, 17, {})
         kinds = "duration_s, queued_s, waited_s, ran_s"

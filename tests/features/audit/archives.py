@@ -16,9 +16,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from node.coordinator.audit_log.merkle import leaves_of, path_of, root_of
-from node.coordinator.state.audit_chain import digest, link
-from node.coordinator.state.audit_records import AuditRecord, text_of
-from node.identity.authority import Authority, fingerprint, make_key_and_csr, read_key
+from node.coordinator.state.audit.audit_chain import digest, link
+from node.coordinator.state.audit.audit_records import AuditRecord, text_of
+from node.identity.authority import CertificateAuthority, fingerprint, make_key_and_csr, read_key
 from tests.time_authority import TimeAuthority
 
 BEGIN = 1_774_990_000_000
@@ -38,7 +38,7 @@ class Node:
 
     def __init__(self, name: str) -> None:
         now = datetime.fromtimestamp(BEGIN / 1000, UTC)
-        authority = Authority.found(CLUSTER, now=now)
+        authority = CertificateAuthority.create(CLUSTER, now=now)
         key, request = make_key_and_csr(name)
         self.name, self.ca, self._key = name, authority.ca_cert, read_key(key)
         self.certificate = authority.sign(request, name, 30, now=now).decode()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.coordinator.state.audit_chain import START, digest, link
-from node.coordinator.state.audit_records import AuditRecord, text_of
-from node.features.audit.verify import record_line, seal_line, withheld_line
-from node.identity.seals import AUDIT, Signer
+from node.coordinator.state.audit.audit_chain import START, digest, link
+from node.coordinator.state.audit.audit_records import AuditRecord, text_of
+from node.features.audit.log.verification.export_verifier import record_line, seal_line, withheld_line
+from node.identity.chain_signatures import AUDIT, ChainSigner
 
 WALL = 1_790_000_000.0
 
@@ -19,14 +19,14 @@ def some_record(number: int, tenant: str = "default") -> AuditRecord:
 
 
 def export_of(
-    records: Sequence[AuditRecord], signer: Signer, *, wall: float, only: str | None = None
+    records: Sequence[AuditRecord], signer: ChainSigner, *, wall: float, only: str | None = None
 ) -> list[bytes]:
     """The lines of an export of a chain that begins with these; `only`: as this tenant sees it."""
     hash = START
-    lines = [seal_line(signer.seal(AUDIT, 0, hash, wall=wall))]
+    lines = [seal_line(signer.sign(AUDIT, 0, hash, wall=wall))]
     for record in records:
         text = text_of(record)
         hash = link(hash, digest(text))
         seen = only in (None, record.tenant)
         lines.append(record_line(text, hash) if seen else withheld_line(digest(text), hash))
-    return [*lines, seal_line(signer.seal(AUDIT, len(records), hash, wall=wall))]
+    return [*lines, seal_line(signer.sign(AUDIT, len(records), hash, wall=wall))]

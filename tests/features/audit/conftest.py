@@ -5,24 +5,24 @@ from pathlib import Path
 
 import pytest
 
-from node.features.audit.verify import read_authorities
-from node.identity.identity import Identity, found_cluster
-from node.identity.seals import Signer, signer_of
+from node.features.audit.log.verification.export_verifier import read_authorities
+from node.identity.chain_signatures import ChainSigner, signer_of
+from node.identity.identity import NodeIdentity, bootstrap_cluster
 
 
 @pytest.fixture(scope="session")
-def identity(tmp_path_factory: pytest.TempPathFactory) -> Identity:
+def identity(tmp_path_factory: pytest.TempPathFactory) -> NodeIdentity:
     directory: Path = tmp_path_factory.mktemp("founder")
-    return found_cluster(directory, node_id="n1")
+    return bootstrap_cluster(directory, node_id="n1")
 
 
 @pytest.fixture(scope="session")
-def signer(identity: Identity) -> Signer:
+def signer(identity: NodeIdentity) -> ChainSigner:
     return signer_of(identity)
 
 
 @pytest.fixture(scope="session")
-def authorities(identity: Identity) -> list:
+def authorities(identity: NodeIdentity) -> list:
     return read_authorities(identity.ca_cert)
 
 

@@ -20,8 +20,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from node.features.audit import der
-from node.features.audit.stamp_format import read_stamp
+from node.features.audit.log.timestamps import der
+from node.features.audit.log.timestamps.rfc3161 import parse_timestamp
 from tests.features.audit.archives import (
     BEGIN,
     CLUSTER,
@@ -752,8 +752,8 @@ def intermediate_with_a_name_that_is_an_octet_string(case: Case) -> Outcome:
 
 @damage
 def intermediate_with_an_unused_bit_set(case: Case) -> Outcome:
-    certificates = read_stamp(case.parties.stampers[1].stamp_at(bytes(32), BEGIN)).signed_data[3]
-    signature = certificates.parts(der.FIELD)[-1].parts()[-1].content
+    certificates = parse_timestamp(case.parties.stampers[1].stamp_at(bytes(32), BEGIN)).signed_data[3]
+    signature = certificates.children(der.FIELD)[-1].children()[-1].content
     return _replace_in_stamp(case, signature, b"\x01" + signature[1:-1] + b"\x01")
 
 

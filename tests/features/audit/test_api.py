@@ -7,7 +7,7 @@ import json
 import jsonschema
 
 from node.features import schema
-from node.features.audit.verify import read_authorities, verify
+from node.features.audit.log.verification.export_verifier import read_authorities, verify
 from tests.api_server import Served
 from tests.formats import sample
 
@@ -76,7 +76,7 @@ async def test_actions_are_called_as_the_operations_of_the_api(served: Served) -
     _, content = await ask(served, "GET", "/v1/openapi.json")
     paths = json.loads(content)["paths"].values()
     operations = {operation["operationId"] for methods in paths for operation in methods.values()}
-    told = [sample(kind).told() for kind in schema().commands]
+    told = [sample(kind).audit_description() for kind in schema().commands]
     actions = {each.action for each in told if each is not None}
     own = {"joinCluster", "setIdentityIssuer", "deleteClient", "holdCall", "readData", "finishErasure"}
     own |= {"dropAuditRecords", "findAuditRecords", "failAuditArchive", "judgeRelease", "judgeSuggestions"}

@@ -15,21 +15,21 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.audit_log import segmenting
-from node.coordinator.audit_log.wanted import Wanted
+from node.coordinator.audit_log import segmenter
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.errors import NotFound, Unavailable
-from node.features.audit import state
-from node.features.audit.papers import statement_of
-from node.features.audit.proofs import proof_of
-from node.features.audit.shelves import address_of
-from node.features.audit.status import status_of
-from node.identity.identity import found_cluster
+from node.features.audit.log import state
+from node.features.audit.log.archive_format import build_statement
+from node.features.audit.log.archive_stores import normalize_archive_location
+from node.features.audit.log.proofs import build_inclusion_proof
+from node.features.audit.log.status import build_audit_status
+from node.identity.identity import bootstrap_cluster
 from tests.features.audit.voters_rig import HOUR_S, Voters, voters
 from tests.node_process import ROOT
 from tests.time_authority import TimeAuthority
 from tests.transcripts import transcribed
 
-VERIFY = ROOT / "node" / "features" / "audit" / "enclosed" / "verify.py"
+VERIFY = ROOT / "node/features/audit/log/enclosed/verify.py"
 
 
 @pytest.fixture
@@ -56,7 +56,7 @@ def written(archive: Path, pattern: str) -> list[Path]:
 
 
 async def told(rig: Voters) -> list[str]:
-    return [each["action"] for each in await rig.found(Wanted(who="node:"))]
+    return [each["action"] for each in await rig.found(AuditRecordFilter(who="node:"))]
 
 
 async def test_the_archive_has_what_the_disk_has_let_go_and_is_searched(
@@ -70,21 +70,21 @@ async def test_the_archive_has_what_the_disk_has_let_go_and_is_searched(
         segments = rig.leader.audit_log.segments
         assert len(rig.on_disk("a")) == 2
         assert await rig.numbers() == list(range(1, 603))
-        assert [each["number"] for each in await rig.found(Wanted(target="k7"))] == [7]
+        assert [each["number"] for each in await rig.found(AuditRecordFilter(target="k7"))] == [7]
         assert await told(rig) == ["startAuditArchive", "startAuditStamps"]
         found = judged(archive, identity.ca_cert, "--tsa-ca", authority.ca_file)
         assert (found["records"], found["missing"]) == ([1, 602], [])
         assert found["outside_time"] == segments.newest.stamped // 1000 * 1000
         for segment, stamp in zip(segments.values(), written(archive, "*.tsr"), strict=True):
-            assert authority.accepts(stamp.read_bytes(), statement_of(segment).digest())
+            assert authority.accepts(stamp.read_bytes(), build_statement(segment).digest())
         assert (archive / "verify.py").read_bytes() == VERIFY.read_bytes()
         assert (archive / "FORMAT.md").exists()
         shutil.move(archive, tmp_path / "unmounted")
         await rig.work(61)
-        assert (await status_of(rig.all["a"], is_whole=True)).archive.problem == transcribed()
+        assert (await build_audit_status(rig.all["a"], include_details=True)).archive.problem == transcribed()
         assert not archive.exists()
         with pytest.raises(Unavailable, check=transcribed()):
-            await rig.found(Wanted(target="k7"))
+            await rig.found(AuditRecordFilter(target="k7"))
 
 
 @pytest.mark.parametrize("left", [".jsonl.gz", ".index", ".seal.json"])
@@ -95,19 +95,19 @@ async def test_the_next_leader_goes_on_behind_any_file_also_with_another_zlib(
         await rig.write(5000)
         rig.away.add("b")
         await rig.work(HOUR_S, but=["Archive"])
-        await rig.all["a"].archiving._write(rig.leader.audit_log.segments[1])  # and nobody has heard of it
+        await rig.all["a"].archiver._write(rig.leader.audit_log.segments[1])  # and nobody has heard of it
         ends = [".jsonl.gz", ".index", ".seal.json"]
         for end in ends[ends.index(left) + 1 :]:
             written(archive, f"*{end}")[0].unlink()
         before = {path: path.stat().st_ino for path in written(archive, "*")}
-        monkeypatch.setattr(segmenting, "_LEVEL", 1)
+        monkeypatch.setattr(segmenter, "_COMPRESSION_LEVEL", 1)
         rig.away = {"a"}
         await rig.lead("b")
         await rig.work()
         assert rig.leader.audit_log.segments[1].archive
         assert before.items() <= {path: path.stat().st_ino for path in written(archive, "*")}.items()
         shutil.rmtree(tmp_path / "b" / "audit")
-        assert [each["number"] for each in await rig.found(Wanted(target="k4500"))] == [4500]
+        assert [each["number"] for each in await rig.found(AuditRecordFilter(target="k4500"))] == [4500]
         assert judged(archive, identity.ca_cert)["records"] == [1, 5000]
 
 
@@ -121,7 +121,7 @@ async def test_something_else_under_a_name_is_left_alone_and_told(tmp_path, iden
         planted.write_bytes(forged := gzip.compress(b"{}\n"))
         await rig.work()
         await rig.work(61)
-        assert rig.all["a"].chores["Archive"].problem == transcribed()
+        assert rig.all["a"].jobs["Archive"].problem == transcribed()
         assert (planted.read_bytes(), rig.leader.audit_log.segments[1].archive) == (forged, 0)
         planted.unlink()
         await rig.work()
@@ -140,7 +140,7 @@ async def test_what_had_to_go_while_the_archive_was_away_is_named_by_its_seal(tm
         await rig.work()
         found = judged(archive, identity.ca_cert)
         assert (found["records"], found["missing"]) == ([1, 500], [[101, 300]])
-        assert await rig.leader.audit_log.gone() == [(101, 300)]
+        assert await rig.leader.audit_log.deleted_ranges() == [(101, 300)]
 
 
 async def test_a_new_archive_begins_at_the_first_segment_and_a_moved_one_is_taken_as_it_is(
@@ -201,7 +201,7 @@ async def test_a_segment_that_a_dead_voter_may_have_costs_no_later_ones(tmp_path
 async def test_a_damaged_stamp_does_not_get_into_the_archive(
     tmp_path, identity, archive, authority, monkeypatch
 ):
-    monkeypatch.setattr(state, "STAMPS_KEPT", 1)
+    monkeypatch.setattr(state, "STORED_STAMPS_MAX", 1)
     async with voters(tmp_path, identity, "ab", audit_archive=str(archive), audit_tsa=authority.url) as rig:
         for _ in range(2):
             await rig.write(1)
@@ -214,13 +214,13 @@ async def test_a_damaged_stamp_does_not_get_into_the_archive(
 
 
 async def test_a_restored_cluster_finds_what_was_archived_after_its_backup(tmp_path, identity, archive):
-    restored = found_cluster(tmp_path / "new", node_id="n1")
+    restored = bootstrap_cluster(tmp_path / "new", node_id="n1")
     async with voters(tmp_path, identity, audit_archive=str(archive)) as rig:
         await rig.write(2)
         await rig.work(HOUR_S)
         await rig.write(2)
         await rig.work(HOUR_S, but=["Archive"])
-        await rig.all["a"].archiving._write(rig.leader.audit_log.segments[2])
+        await rig.all["a"].archiver._write(rig.leader.audit_log.segments[2])
         await rig.stop("a")
         shutil.rmtree(tmp_path / "a" / "audit")
         rig.keeper.identity = restored
@@ -244,12 +244,12 @@ async def test_an_authority_that_is_away_stops_nothing_and_is_asked_again(
         for _ in range(2):
             await rig.write(2)
             await rig.work(HOUR_S)
-        status = await status_of(rig.all["a"], is_whole=True)
+        status = await build_audit_status(rig.all["a"], include_details=True)
         assert (status.archive.behind, status.stamps.behind, status.outside_time) == (0, 2, None)
         assert status.stamps.problem
         authority.away, authority.chain = False, True
         await rig.work()
-        status = await status_of(rig.all["a"], is_whole=True)
+        status = await build_audit_status(rig.all["a"], include_details=True)
         assert (status.stamps.behind, status.stamps.problem) == (0, None)
         assert (await told(rig))[-2:] == ["failAuditStamps", "resumeAuditStamps"]
         assert len(written(archive, "*.tsr")) == len(list((tmp_path / "b" / "audit").glob("*.tsr"))) == 2
@@ -259,7 +259,7 @@ async def test_an_authority_that_is_away_stops_nothing_and_is_asked_again(
 async def test_old_segments_get_no_late_stamp_and_a_voter_that_was_away_copies_stamps(
     tmp_path, identity, archive, authority, monkeypatch
 ):
-    monkeypatch.setattr(state, "STAMPS_KEPT", 1)
+    monkeypatch.setattr(state, "STORED_STAMPS_MAX", 1)
     settings = {"audit_archive": str(archive), "audit_tsa": authority.url}
     async with voters(tmp_path, identity, "ab", ago_s=50 * HOUR_S, **settings) as rig:
         rig.away.add("b")
@@ -277,12 +277,14 @@ async def test_a_stamp_from_before_its_records_is_not_kept(tmp_path, identity, a
     async with voters(tmp_path, identity, ago_s=-2 * HOUR_S, audit_tsa=authority.url) as rig:
         await rig.write(1)
         await rig.work(HOUR_S)
-        assert rig.all["a"].chores["Stamps"].problem == transcribed()
+        assert rig.all["a"].jobs["Stamps"].problem == transcribed()
         assert not rig.leader.audit_log.segments.newest.stamped
 
 
 async def test_who_has_the_first_ca_checks_seals_of_the_next(tmp_path, identity, archive):
-    new = dataclasses.replace(found_cluster(tmp_path / "new", node_id="n1"), cluster_id=identity.cluster_id)
+    new = dataclasses.replace(
+        bootstrap_cluster(tmp_path / "new", node_id="n1"), cluster_id=identity.cluster_id
+    )
     async with voters(tmp_path, identity, audit_archive=str(archive)) as rig:
         await rig.write(1)
         await rig.work(HOUR_S)
@@ -301,15 +303,15 @@ async def test_a_proof_shows_one_record_of_a_segment_or_of_the_open_one(tmp_path
         await rig.write(9000)
         await rig.work(HOUR_S)
         for number in (1, 4097, 9000, 9001):
-            text = msgspec.json.encode(await proof_of(rig.leader, number, None))
+            text = msgspec.json.encode(await build_inclusion_proof(rig.leader, number, None))
             (tmp_path / "proof.json").write_bytes(text)
             found = judged(tmp_path / "proof.json", identity.ca_cert, "--tsa-ca", authority.ca_file)
             assert (found["record"]["number"], bool(found["outside_time"])) == (number, number <= 9000)
             assert len(text) < 6000
-        assert (await proof_of(rig.leader, 5, "default")).path
+        assert (await build_inclusion_proof(rig.leader, 5, "default")).path
         for number, tenant in ((0, None), (9002, None), (5, "acme"), (9001, "default")):
             with pytest.raises(NotFound, check=transcribed()):
-                await proof_of(rig.leader, number, tenant)
+                await build_inclusion_proof(rig.leader, number, tenant)
 
 
 @pytest.mark.parametrize(
@@ -322,7 +324,7 @@ async def test_a_proof_shows_one_record_of_a_segment_or_of_the_open_one(tmp_path
     ],
 )
 def test_an_archive_has_one_address_however_it_is_typed(typed, address):
-    assert address_of(typed) == address == address_of(address)
+    assert normalize_archive_location(typed) == address == normalize_archive_location(address)
 
 
 @pytest.mark.parametrize(
@@ -338,5 +340,5 @@ def test_an_archive_has_one_address_however_it_is_typed(typed, address):
 )
 def test_what_is_no_address_of_an_archive_is_refused_without_being_repeated(typed, said):
     with pytest.raises(ValueError, check=said) as raised:
-        address_of(typed)
+        normalize_archive_location(typed)
     assert "cret" not in str(raised.value)

@@ -4,9 +4,9 @@ import asyncio
 import contextlib
 from typing import Any
 
-from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Unavailable
-from node.features.audit.background import Reporter
+from node.features.audit.log.background import AuditReporter
 from tests.features.audit.test_reports import refusal
 
 
@@ -16,7 +16,7 @@ class Interrupted:
     def __init__(self) -> None:
         self.failures = 1
         self.reports = 0
-        self.told: list[Reported] = []
+        self.told: list[ReportedCall] = []
         self.taken = asyncio.Event()
 
     async def ask(self, question: Any) -> Any:
@@ -31,9 +31,9 @@ class Interrupted:
 async def test_what_comes_in_a_moment_goes_in_one_report():
     log = Interrupted()
     log.failures = 0
-    reporter = Reporter("n1", log.ask, gather_s=0.0)
+    reporter = AuditReporter("n1", log.ask, gather_s=0.0)
     for target in ("a", "b", "c"):
-        reporter.tell(refusal(target=target))
+        reporter.on_audit_event(refusal(target=target))
     running = asyncio.create_task(reporter.run())
     await log.taken.wait()
     running.cancel()
@@ -45,10 +45,10 @@ async def test_what_comes_in_a_moment_goes_in_one_report():
 
 async def test_what_nobody_took_is_sent_again_and_nothing_is_sent_twice():
     log = Interrupted()
-    reporter = Reporter("n1", log.ask)
-    reporter.tell(refusal(target="a"))
+    reporter = AuditReporter("n1", log.ask)
+    reporter.on_audit_event(refusal(target="a"))
     await reporter.drain(5.0)
     assert log.told == []
-    reporter.tell(refusal(target="b"))
+    reporter.on_audit_event(refusal(target="b"))
     await reporter.drain(5.0)
     assert [call.target for call in log.told] == ["a", "b"]

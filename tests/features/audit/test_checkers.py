@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-import node.features.audit
+import node.features.audit.log
 from cli.main import main
 from tests.features.audit.damages import ALSO_TO_PROOFS, DAMAGES, Case, Damage, Parties
 from tests.seeds import fresh_seed
@@ -31,7 +31,7 @@ def parties(tmp_path_factory: pytest.TempPathFactory) -> Parties:
 
 @pytest.fixture(scope="module")
 def enclosed() -> Checker:
-    file = Path(node.features.audit.__file__).parent / "enclosed" / "verify.py"
+    file = Path(node.features.audit.log.__file__).parent / "enclosed" / "verify.py"
     spec = importlib.util.spec_from_file_location("enclosed_verify", file)
     assert spec is not None
     assert spec.loader is not None

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from node.features.audit.enclosed import verify
+from node.features.audit.log.enclosed import verify
 from tests.transcripts import transcribed
 
 VECTORS = Path(__file__).parents[4] / "shared" / "public" / "merkle" / "testdata" / "inclusion"

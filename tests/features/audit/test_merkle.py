@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.audit_log.merkle import leads_to, leaves_of, path_of, root_of
+from node.coordinator.audit_log.merkle import leaves_of, path_of, root_of, verify_inclusion
 
 VECTORS = Path(__file__).resolve().parents[4] / "shared" / "public" / "merkle" / "testdata" / "inclusion"
 FILES = sorted(VECTORS.rglob("*.json"))
@@ -30,7 +30,9 @@ def test_each_leaf_of_each_small_tree_leads_to_its_root_from_its_place_alone() -
         assert root_of(leaves) == root
         for index, leaf in enumerate(leaves):
             path = path_of(leaves, index)
-            assert [at for at in range(-1, size + 1) if leads_to(root, leaf, at, size, path)] == [index]
+            assert [at for at in range(-1, size + 1) if verify_inclusion(root, leaf, at, size, path)] == [
+                index
+            ]
 
 
 def test_a_tree_of_trees_has_the_same_root_and_paths() -> None:
@@ -51,4 +53,4 @@ def test_inclusion_proofs_are_judged_as_the_vectors_say() -> None:
         case = json.loads(file.read_bytes())
         root, leaf = b64decode(case["root"] or ""), b64decode(case["leafHash"] or "")
         path = [b64decode(each) for each in case["proof"] or ()]
-        assert leads_to(root, leaf, case["leafIdx"], case["treeSize"], path) != case["wantErr"], file
+        assert verify_inclusion(root, leaf, case["leafIdx"], case["treeSize"], path) != case["wantErr"], file

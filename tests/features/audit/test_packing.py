@@ -13,17 +13,17 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.audit_log import packing, segmenting
+from node.coordinator.audit_log import segment_writer, segmenter
 from node.coordinator.audit_log.files import SegmentFiles
-from node.coordinator.audit_log.index import BLOCK_RECORDS, Damaged
+from node.coordinator.audit_log.index import BLOCK_RECORDS, SegmentDamaged
 from node.coordinator.audit_log.merkle import leaves_of, root_of
-from node.coordinator.state.audit_chain import START, chained
-from node.coordinator.state.audit_segments import BEFORE_ALL
+from node.coordinator.state.audit.audit_chain import START, extend_chain
+from node.coordinator.state.audit.audit_segments import BEFORE_ALL
 from node.errors import Unavailable
 from tests.features.audit.voters_rig import HOUR_S, voters
 from tests.transcripts import transcribed
 
-COUNT = packing.HERE_MAX + 5
+COUNT = segment_writer.IN_THREAD_RECORDS_MAX + 5
 TEXTS = [
     b'{"number":%d,"at":%d,"tenant":"t","who":"w%d","action":"a","target":"k%d"}' % (n, n, n % 7, n % 5000)
     for n in range(1, COUNT + 1)
@@ -49,7 +49,9 @@ async def pack(folder: Path, texts=TEXTS, *, meanwhile=None):
                 await meanwhile()
 
     folder.mkdir(exist_ok=True)
-    async with packing.packed(SegmentFiles(folder), BEFORE_ALL, len(texts), blocks()) as segment:
+    async with segment_writer.write_segment(
+        SegmentFiles(folder), BEFORE_ALL, len(texts), blocks()
+    ) as segment:
         return segment
 
 
@@ -68,14 +70,18 @@ async def test_a_process_of_low_priority_makes_what_a_thread_makes(tmp_path, mon
             seen[pid] = os.getpriority(os.PRIO_PROCESS, pid), environment
 
     apart = await pack(tmp_path / "apart", meanwhile=look)
-    monkeypatch.setattr(packing, "HERE_MAX", COUNT)
+    monkeypatch.setattr(segment_writer, "IN_THREAD_RECORDS_MAX", COUNT)
     assert await pack(tmp_path / "here", meanwhile=look) == apart
     [(pid, (nice, environment))] = seen.items()
     assert nice == min(19, os.nice(0) + 5)
     assert b"of the archive" not in environment
     assert not Path(f"/proc/{pid}").exists()
     assert files_in(tmp_path / "here") == files_in(tmp_path / "apart")
-    assert (apart.last, apart.hash, apart.root) == (COUNT, chained(START, TEXTS), root_of(leaves_of(TEXTS)))
+    assert (apart.last, apart.hash, apart.root) == (
+        COUNT,
+        extend_chain(START, TEXTS),
+        root_of(leaves_of(TEXTS)),
+    )
     assert gzip.decompress(files_in(tmp_path / "apart")[apart.name + ".jsonl.gz"]).splitlines() == TEXTS
 
 
@@ -89,7 +95,7 @@ async def test_a_package_of_our_name_in_the_working_directory_is_not_run(tmp_pat
 
 @pytest.mark.parametrize("text", [b"\xff{", TEXTS[0]], ids=["unreadable", "misnumbered"])
 async def test_what_the_process_finds_wrong_is_damage(tmp_path, text):
-    with pytest.raises(Damaged, check=transcribed(BLOCK_RECORDS + 1)):
+    with pytest.raises(SegmentDamaged, check=transcribed(BLOCK_RECORDS + 1)):
         await pack(tmp_path, [*TEXTS[:5000], text, *TEXTS[5001:]])
     assert (files_in(tmp_path), packers()) == ({}, [])
 
@@ -104,7 +110,7 @@ async def test_a_process_that_dies_or_stands_still_leaves_nothing(tmp_path, monk
         pids.extend(packers())
         os.kill(pids[0], sent)
         if sent == signal.SIGSTOP:
-            monkeypatch.setattr(packing, "ANSWER_S_MAX", 0.2)
+            monkeypatch.setattr(segment_writer, "RESPONSE_S_MAX", 0.2)
 
     with pytest.raises(Unavailable, check=said):
         await pack(tmp_path, meanwhile=hit)
@@ -128,7 +134,7 @@ async def test_a_node_that_stops_in_the_middle_of_a_block_leaves_nothing(tmp_pat
 
 
 def test_the_process_ends_when_its_node_has() -> None:
-    command = [sys.executable, "-m", segmenting.__name__, "1"]
+    command = [sys.executable, "-m", segmenter.__name__, "1"]
     done = subprocess.run(command, input=b"\0\0\1\0half", capture_output=True, timeout=30, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
@@ -140,7 +146,7 @@ async def test_where_no_process_starts_the_node_packs_and_says_so(tmp_path, monk
         python.write_text(f"#!/bin/sh\n{program}\n")
         python.chmod(0o700)
     monkeypatch.setattr(sys, "executable", str(python))
-    monkeypatch.setattr(packing, "START_S_MAX", 0.5)
+    monkeypatch.setattr(segment_writer, "START_S_MAX", 0.5)
     assert not caplog.records
     assert await pack(tmp_path / "here") == apart
     assert [record.event for record in caplog.records] == ["audit.packed_here"]
@@ -160,10 +166,10 @@ async def test_a_follower_whose_process_has_died_packs_again_from_its_own_rows(
         await rig.write(COUNT)
         await rig.work(HOUR_S, but=["disk"])
         with monkeypatch.context() as patched:
-            patched.setattr(segmenting, "send", lambda *_: os.kill(packers()[0], signal.SIGKILL))
-            await rig.all["b"]._do("disk", rig.all["b"].chores["disk"])
-        assert "status -9" in rig.all["b"].chores["disk"].problem
+            patched.setattr(segmenter, "send", lambda *_: os.kill(packers()[0], signal.SIGKILL))
+            await rig.all["b"]._run_job("disk", rig.all["b"].jobs["disk"])
+        assert "status -9" in rig.all["b"].jobs["disk"].problem
         await rig.work()
         assert (rig.on_disk("a"), rig.on_disk("b"), rig.pieces) == ([1], [1], 0)
-        assert not rig.all["b"].disk.unfit
+        assert not rig.all["b"].disk.unpackable
         assert await rig.numbers() == list(range(1, COUNT + 1))

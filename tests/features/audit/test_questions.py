@@ -11,25 +11,25 @@ from pathlib import Path
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.audit_log import reading
+from node.coordinator.audit_log import reader
 from node.coordinator.settings import Settings
-from node.coordinator.state.audit_chain import digest, link
-from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.audit.audit_chain import digest, link
+from node.coordinator.state.audit.audit_records import ReportedCall
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.store.history_copy import decode_record, encode_record
 from node.errors import Conflict, NotFound, Unavailable
-from node.features.audit import questions as auditor
-from node.features.audit.questions import (
+from node.features.audit.log import queries as auditor
+from node.features.audit.log.queries import (
     AuditFilter,
     ExportAudit,
     ExportHistory,
     ListAudit,
-    TellCalls,
+    RecordAuditCalls,
 )
-from node.features.audit.verify import Verified, read_authorities, verify
-from node.features.queues.questions import PauseQueue
-from node.identity.identity import Identity, found_cluster
-from node.identity.seals import signer_of
+from node.features.audit.log.verification.export_verifier import VerifiedExport, read_authorities, verify
+from node.features.queues.queries import SetQueuePaused
+from node.identity.chain_signatures import signer_of
+from node.identity.identity import NodeIdentity, bootstrap_cluster
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain
@@ -41,12 +41,12 @@ EVERYTHING = AuditFilter(tenant=None)
 
 
 @pytest.fixture(scope="module")
-def identity(tmp_path_factory) -> Identity:
-    return found_cluster(tmp_path_factory.mktemp("founder"), node_id="n1")
+def identity(tmp_path_factory) -> NodeIdentity:
+    return bootstrap_cluster(tmp_path_factory.mktemp("founder"), node_id="n1")
 
 
 @pytest.fixture
-async def rig(tmp_path: Path, identity: Identity) -> AsyncIterator[Rig]:
+async def rig(tmp_path: Path, identity: NodeIdentity) -> AsyncIterator[Rig]:
     async with running(tmp_path, {"plan": chain(1)}, settings=Settings(audit_keep_max=50)) as found:
         found.engine.signer = lambda: signer_of(identity)
         yield found
@@ -54,23 +54,23 @@ async def rig(tmp_path: Path, identity: Identity) -> AsyncIterator[Rig]:
 
 async def listed(rig: Rig, *, below: int = auditor.NEWEST, limit: int = 100, **wanted) -> list[str]:
     asked = ListAudit(AuditFilter(**({"tenant": None} | wanted)), below, limit)
-    page = await engine_of(rig.engine).ask(asked)
+    page = await engine_of(rig.engine).call_leader(asked)
     return [f"{r['who']} {r['action']} {r.get('target', '')}" for r in map(json.loads, page.records)]
 
 
 async def exported(rig: Rig, question: ExportAudit | ExportHistory) -> list[bytes]:
-    pieces = auditor.exported(engine_of(rig.engine).ask, question)
+    pieces = auditor.stream_export(engine_of(rig.engine).call_leader, question)
     return b"".join([piece async for piece in pieces]).splitlines(keepends=True)
 
 
-def checked(lines: list[bytes], identity: Identity) -> Verified:
+def checked(lines: list[bytes], identity: NodeIdentity) -> VerifiedExport:
     return verify(lines, read_authorities(identity.ca_cert))
 
 
 async def test_what_was_answered_is_in_the_list_at_once(rig):
     view = await rig.run(by=BOB)
     with acting_as(ANN):
-        await engine_of(rig.engine).ask(PauseQueue("gpu"))
+        await engine_of(rig.engine).call_leader(SetQueuePaused("gpu"))
     assert await listed(rig) == ["local:ann pauseQueue gpu", f"token:9 (bob) startExecution {view.id}"]
 
 
@@ -78,7 +78,7 @@ async def test_lists_are_narrowed_and_go_on_at_their_cursor(rig):
     for _ in range(3):
         await rig.run(by=BOB)
     with acting_as(ANN):
-        await engine_of(rig.engine).ask(PauseQueue("gpu"))
+        await engine_of(rig.engine).call_leader(SetQueuePaused("gpu"))
     assert await listed(rig, tenant="acme", limit=2) == (await listed(rig, tenant="acme"))[:2]
     assert len(await listed(rig, tenant="acme", below=3)) == 2
     assert await listed(rig, who="ann") == ["local:ann pauseQueue gpu"]
@@ -90,12 +90,14 @@ async def test_lists_are_narrowed_and_go_on_at_their_cursor(rig):
 
 async def test_refused_calls_are_found_among_the_others(rig):
     await rig.run(by=BOB)
-    await engine_of(rig.engine).ask(TellCalls("n2", [Reported(BOB, "deleteWorkflow", "w", "forbidden")]))
+    await engine_of(rig.engine).call_leader(
+        RecordAuditCalls("n2", [ReportedCall(BOB, "deleteWorkflow", "w", "forbidden")])
+    )
     assert await listed(rig, refused=True, tenant="acme") == ["token:9 (bob) deleteWorkflow w"]
 
 
 async def test_an_export_in_many_pieces_verifies(rig, identity, monkeypatch):
-    monkeypatch.setattr(reading, "BLOCK_RECORDS", 2)
+    monkeypatch.setattr(reader, "BLOCK_RECORDS", 2)
     for _ in range(9):
         await rig.run(by=BOB)
     found = checked(await exported(rig, ExportAudit(EVERYTHING)), identity)

@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from node.coordinator.state.audit_records import AuditRecord, clean, record_of, text_of
+from node.coordinator.state.audit.audit_records import AuditRecord, clean, record_of, text_of
 
 TEXT = (
     '{"number":7,"at":1790000000000,"tenant":"acme","who":"token:4f (ann)","action":"startExecution","target":"x",'

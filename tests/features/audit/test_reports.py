@@ -3,18 +3,18 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.caller import Caller
-from node.coordinator.state.audit_records import Reported
-from node.features.audit.reports import KINDS_MAX, SINGLE_BURST, Reports
+from node.coordinator.state.audit.audit_records import ReportedCall
+from node.features.audit.log.call_buffer import KINDS_MAX, SINGLE_BURST, AuditCallBuffer
 
 
-def refusal(subject: str = "ann", target: str = "x") -> Reported:
-    return Reported(
+def refusal(subject: str = "ann", target: str = "x") -> ReportedCall:
+    return ReportedCall(
         Caller(subject, "default", "viewer", "token", "::1", "r1"), "cancelExecution", target, "forbidden"
     )
 
 
 def test_a_few_refusals_are_told_one_by_one():
-    refusals = Reports()
+    refusals = AuditCallBuffer()
     refusals.add(refusal(target="x1"), 0.0)
     refusals.add(refusal(target="x2"), 0.0)
     assert [each.target for each in refusals.take()] == ["x1", "x2"]
@@ -23,7 +23,7 @@ def test_a_few_refusals_are_told_one_by_one():
 
 
 def test_a_flood_is_counted_and_no_call_of_it_is_missing():
-    refusals = Reports()
+    refusals = AuditCallBuffer()
     for _ in range(100_000):
         refusals.add(refusal(), 0.0)
     found = refusals.take()
@@ -33,7 +33,7 @@ def test_a_flood_is_counted_and_no_call_of_it_is_missing():
 
 
 def test_a_flood_under_many_names_is_bounded_too():
-    refusals = Reports()
+    refusals = AuditCallBuffer()
     for number in range(100_000):
         refusals.add(refusal(f"ann{number}"), 0.0)
     found = refusals.take()
@@ -42,7 +42,7 @@ def test_a_flood_under_many_names_is_bounded_too():
 
 
 def test_a_flood_of_refusals_hides_no_login():
-    reports = Reports()
+    reports = AuditCallBuffer()
     for number in range(1000):
         reports.add(refusal(f"ann{number}"), 0.0)
     login = replace(refusal("bob"), action="useLogin", outcome="done")
@@ -51,7 +51,7 @@ def test_a_flood_of_refusals_hides_no_login():
 
 
 def test_after_a_flood_calls_are_told_one_by_one_again():
-    refusals = Reports()
+    refusals = AuditCallBuffer()
     for _ in range(1000):
         refusals.add(refusal(), 0.0)
     refusals.take()
@@ -60,7 +60,7 @@ def test_after_a_flood_calls_are_told_one_by_one_again():
 
 
 def test_what_a_client_wrote_is_one_short_printable_line():
-    refusals = Reports()
+    refusals = AuditCallBuffer()
     refusals.add(refusal(target="a\nb\x1b[31m" + "c" * 10_000), 0.0)
     (told,) = refusals.take()
     assert told.target.isprintable()

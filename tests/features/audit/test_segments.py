@@ -15,22 +15,22 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from cli.audit_health import findings
+from cli.doctor.audit_checks import findings
 from node.caller import Caller
-from node.coordinator.audit_log import index, searching
+from node.coordinator.audit_log import index, search
 from node.coordinator.audit_log.merkle import leaves_of, root_of
-from node.coordinator.audit_log.wanted import Wanted
-from node.coordinator.state import audit_segments
-from node.coordinator.state.audit_chain import START, chained
-from node.coordinator.state.audit_records import AuditRecord, Reported
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.state.audit import audit_segments
+from node.coordinator.state.audit.audit_chain import START, extend_chain
+from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall
 from node.errors import Conflict, NotFound, RequestInvalid, Unavailable
-from node.features.audit import questions
-from node.features.audit.proofs import proof_of
-from node.features.audit.questions import AuditFilter, ExportAudit
-from node.features.audit.retention import Room, kept, room_of
-from node.features.audit.state import CutSegment
-from node.features.audit.status import status_of
-from node.features.audit.verify import verify
+from node.features.audit.log import queries
+from node.features.audit.log.proofs import build_inclusion_proof
+from node.features.audit.log.queries import AuditFilter, ExportAudit
+from node.features.audit.log.retention import SegmentDiskBudget, compute_disk_budget, select_retained
+from node.features.audit.log.state import AddFinalizedSegment
+from node.features.audit.log.status import build_audit_status
+from node.features.audit.log.verification.export_verifier import verify
 from tests.features.audit.voters_rig import HOUR_S, NEWEST, Voters, voters
 from tests.forward_rig import engine_of
 from tests.small_disk import fill, mounted
@@ -40,10 +40,10 @@ WHO = ("local:ann", "token:9 (payroll-admin)", 'jwt:"o\\neil"', "jwt:änne", "no
 TARGETS = ("", "gpu", "a/b", 'say "target":"gpu"', "ü")
 
 
-def some_calls(rng: random.Random, count: int) -> list[Reported]:
+def some_calls(rng: random.Random, count: int) -> list[ReportedCall]:
     who = rng.sample(WHO, 2)
     return [
-        Reported(
+        ReportedCall(
             Caller(rng.choice(who), rng.choice(["default", "default", "acme", ""]), "admin", "local"),
             rng.choice(["startExecution"] * 20 + ["start", "pauseQueue"]),
             rng.choice(TARGETS) if rng.random() < 0.01 else f"{rng.getrandbits(16):x}",
@@ -76,7 +76,9 @@ async def all_texts(rig: Voters) -> list[bytes]:
 
 
 async def exported(rig: Voters, **wanted) -> list[bytes]:
-    pieces = questions.exported(engine_of(rig.leader).ask, ExportAudit(AuditFilter(tenant=None, **wanted)))
+    pieces = queries.stream_export(
+        engine_of(rig.leader).call_leader, ExportAudit(AuditFilter(tenant=None, **wanted))
+    )
     return b"".join([piece async for piece in pieces]).splitlines(keepends=True)
 
 
@@ -94,7 +96,10 @@ async def test_a_segment_ends_with_its_hour_or_its_count_and_every_voter_makes_t
         assert [(each.first, each.last) for each in segments] == [(1, 4), (5, 14), (15, 24)]
         for each in segments:
             own = texts[each.first - 1 : each.last]
-            assert (each.hash, each.root) == (chained(START, texts[: each.last]), root_of(leaves_of(own)))
+            assert (each.hash, each.root) == (
+                extend_chain(START, texts[: each.last]),
+                root_of(leaves_of(own)),
+            )
             for name in "ab":
                 assert (
                     gzip.decompress(file_of(rig, name, each.number, index.RECORDS).read_bytes()).splitlines()
@@ -107,7 +112,7 @@ async def test_a_segment_ends_with_its_hour_or_its_count_and_every_voter_makes_t
 @pytest.mark.slow
 async def test_a_search_finds_what_a_look_at_every_record_finds(tmp_path, identity, monkeypatch, authorities):
     monkeypatch.setattr(index, "NAMES_MAX", 3)
-    monkeypatch.setattr(searching, "_ROWS", 700)
+    monkeypatch.setattr(search, "_ROWS", 700)
     rng = random.Random(1)
     async with voters(tmp_path, identity, audit_segment_max=9000) as rig:
         for count in (3000, 1096, 1, 5000, 40, 700, 900, 1000):
@@ -129,9 +134,9 @@ async def test_a_search_finds_what_a_look_at_every_record_finds(tmp_path, identi
                 "since_ms": rng.choice(times) + rng.choice([0, 1]),
                 "until_ms": rng.choice(times) + rng.choice([0, 1]),
             }
-            wanted = Wanted(**dict(rng.sample(sorted(choices.items()), rng.choice([1, 2, 2, 3]))))
+            wanted = AuditRecordFilter(**dict(rng.sample(sorted(choices.items()), rng.choice([1, 2, 2, 3]))))
             expected = [record.number for record in records if wanted.matches(record)]
-            monkeypatch.setattr(searching, "PAGE_S", rng.choice([0, 9]))
+            monkeypatch.setattr(search, "PAGE_S", rng.choice([0, 9]))
             limit = max(1, len(expected) // 3)
             assert [each["number"] for each in await rig.found(wanted, limit=limit)] == expected, wanted
             first, last = sorted(rng.sample(range(len(records) + 1), 2))
@@ -146,8 +151,8 @@ async def test_a_search_finds_what_a_look_at_every_record_finds(tmp_path, identi
             start, found, end = await log.read(after, up_to)
             assert (start.number, found) == (after, texts[after : end.number])
             assert (start.hash, end.hash) == (
-                chained(START, texts[:after]),
-                chained(START, texts[: end.number]),
+                extend_chain(START, texts[:after]),
+                extend_chain(START, texts[: end.number]),
             )
         whole = verify(await exported(rig), authorities)
         assert (whole.first, whole.last) == (1, len(texts))
@@ -160,17 +165,17 @@ async def test_the_index_keeps_a_search_from_blocks_that_have_nothing(tmp_path, 
         await rig.write(4096 * 2)
         await rig.write(1, who="local:bob")
         await rig.work(HOUR_S)
-        unpacked, lines_of = [], index.Index.lines_of
+        unpacked, lines_of = [], index.SegmentIndex.lines_of
         monkeypatch.setattr(
-            index.Index, "lines_of", lambda *given: unpacked.append(given[1]) or lines_of(*given)
+            index.SegmentIndex, "lines_of", lambda *given: unpacked.append(given[1]) or lines_of(*given)
         )
         for wanted, numbers, blocks in (
-            (Wanted(who="bob"), [8193], [2]),
-            (Wanted(target="k5000"), [5000], [1]),
-            (Wanted(target="k0"), [], []),
-            (Wanted(refused=True), [], []),
-            (Wanted(tenant="acme"), [], []),
-            (Wanted(actions=frozenset(["login"])), [], []),
+            (AuditRecordFilter(who="bob"), [8193], [2]),
+            (AuditRecordFilter(target="k5000"), [5000], [1]),
+            (AuditRecordFilter(target="k0"), [], []),
+            (AuditRecordFilter(refused=True), [], []),
+            (AuditRecordFilter(tenant="acme"), [], []),
+            (AuditRecordFilter(actions=frozenset(["login"])), [], []),
         ):
             unpacked.clear()
             assert ([each["number"] for each in await rig.found(wanted)], unpacked) == (numbers, blocks)
@@ -184,7 +189,7 @@ async def test_a_cut_that_does_not_go_on_from_the_last_is_refused(tmp_path, iden
         following = msgspec.structs.replace(first, number=2, first=6, last=7, previous=first.hash)
         for wrong in (first, following, msgspec.structs.replace(following, last=8)):
             with pytest.raises(Conflict, check=transcribed()):
-                await rig.leader.propose(CutSegment(wrong))
+                await rig.leader.propose(AddFinalizedSegment(wrong))
 
 
 @pytest.mark.parametrize(
@@ -206,10 +211,10 @@ async def test_rows_that_were_changed_are_sealed_by_no_leader_and_copied_by_a_fo
         change_rows(rig, "a", change)
         await rig.work()
         assert not rig.leader.audit_log.segments
-        assert rig.all["a"].chores["cutting"].problem == transcribed()
+        assert rig.all["a"].jobs["cutting"].problem == transcribed()
         await rig.lead("b")
         await rig.work()
-        assert rig.all["a"].disk.unfit == {1}
+        assert rig.all["a"].disk.unpackable == {1}
         assert gzip.decompress(file_of(rig, "a", 1, index.RECORDS).read_bytes()).splitlines() == texts[:5]
 
 
@@ -218,17 +223,17 @@ async def test_no_changed_byte_of_a_file_changes_what_is_read(tmp_path, identity
     async with voters(tmp_path, identity, "ab", audit_segment_max=5) as rig:
         await rig.write(5)
         await rig.work()
-        expected, path = await rig.found(Wanted(target="k3")), file_of(rig, "a", 1, end)
+        expected, path = await rig.found(AuditRecordFilter(target="k3")), file_of(rig, "a", 1, end)
         sound, log = path.read_bytes(), rig.leader.audit_log
         for at in range(len(sound)):
             path.write_bytes(sound[:at] + bytes([sound[at] ^ 0x81]) + sound[at + 1 :])
             log.files.damaged.clear()
-            assert await rig.found(Wanted(target="k3")) == expected, at
-            log.sealed._open.clear()
+            assert await rig.found(AuditRecordFilter(target="k3")) == expected, at
+            log.finalized._open.clear()
         path.write_bytes(sound[:-9])
         rig.away.add("b")
         with pytest.raises(Unavailable, check=transcribed()):
-            await rig.found(Wanted(target="k3"))
+            await rig.found(AuditRecordFilter(target="k3"))
         rig.away.clear()
         await rig.work()
         assert path.read_bytes() == sound
@@ -249,7 +254,7 @@ async def test_a_voter_that_sends_garbage_is_passed_over_and_one_that_asks_so_is
 
         rig._serving["b"] = garbage
         for _ in range(100):
-            rig.leader.audit_log.sealed._open.clear()
+            rig.leader.audit_log.finalized._open.clear()
             assert await rig.numbers() == [1, 2, 3, 4, 5]
         name = rig.leader.audit_log.segments[1].name + index.INDEX
         for asked in (7, ["../live.db", 0, 9], [name, -1, 9], [name, 0, 1 << 40]):
@@ -288,16 +293,18 @@ async def test_without_room_the_oldest_go_and_a_record_names_them(tmp_path, iden
         assert rig.on_disk("a") == rig.on_disk("b") == [3, 4]
         rig.away.add("b")
         await rig.work(11)
-        assert await rig.leader.audit_log.gone() == [], "it may have them"
+        assert await rig.leader.audit_log.deleted_ranges() == [], "it may have them"
         rig.away.clear()
         await rig.work(11)
-        assert await rig.leader.audit_log.gone() == [(1, 200)]
+        assert await rig.leader.audit_log.deleted_ranges() == [(1, 200)]
         assert await rig.numbers() == list(range(201, 452))
-        assert (await rig.found(Wanted(actions=frozenset(["dropAuditRecords"]))))[0]["target"] == "1-200"
+        assert (await rig.found(AuditRecordFilter(actions=frozenset(["dropAuditRecords"]))))[0][
+            "target"
+        ] == "1-200"
         assert (await rig.leader.audit_log.read(0, 451)).start.number == 200
         assert verify(await exported(rig), authorities).first == 201
         with pytest.raises(NotFound, check=transcribed()):
-            await proof_of(rig.leader, 200, None)
+            await build_inclusion_proof(rig.leader, 200, None)
 
 
 async def test_what_another_voter_has_room_for_is_read_there(tmp_path, identity):
@@ -334,7 +341,7 @@ async def test_what_is_too_old_or_too_many_goes_without_a_record(tmp_path, ident
             await rig.work(HOUR_S)
         assert rig.on_disk("a") == [3, 4]
         assert await rig.numbers() == [5, 6, 7, 8]
-        assert await rig.leader.audit_log.gone() == [(1, 4)]
+        assert await rig.leader.audit_log.deleted_ranges() == [(1, 4)]
 
 
 async def test_records_that_were_gone_before_they_were_cut_are_a_segment_too(tmp_path, identity):
@@ -356,7 +363,7 @@ async def test_retention_that_is_faster_than_the_hour_makes_no_segment_for_each_
             await rig.leader.flush()
             await rig.work(1)
         assert len(rig.leader.audit_log.segments) == 1
-        assert await rig.leader.audit_log.gone() == [(1, 96)]
+        assert await rig.leader.audit_log.deleted_ranges() == [(1, 96)]
 
 
 async def test_segments_end_before_a_count_that_is_kept_would_take_their_rows(tmp_path, identity):
@@ -380,7 +387,7 @@ async def test_flushes_that_take_longer_than_a_reader_waits_stop_no_cut(tmp_path
         monkeypatch.setattr(rig.leader.stores, "finish", slowly)
         await rig.write(50)
         flushing = asyncio.create_task(rig.leader.flush())
-        await asyncio.gather(flushing, rig.all["a"].cutting.step())
+        await asyncio.gather(flushing, rig.all["a"].finalizer.step())
         await rig.all["a"].disk.step()
         assert (rig.on_disk("a"), len(flushes), rows_of(rig, "a")) == (list(range(1, 11)), 1, 0)
 
@@ -398,8 +405,8 @@ async def test_records_that_a_lost_history_file_had_are_named_by_a_record(tmp_pa
         await rig.leader.give_up_missing_history()
         await rig.work()
         assert [(each["number"], each["target"]) for each in await rig.found()][4:] == [(5, "k5"), (9, "6-8")]
-        assert rig.all["a"].cutting.lost_total == 3
-        status = msgspec.to_builtins(await status_of(rig.all["a"], is_whole=True))
+        assert rig.all["a"].finalizer.lost_total == 3
+        status = msgspec.to_builtins(await build_audit_status(rig.all["a"], include_details=True))
         lost = datetime.fromtimestamp(status["disk"]["lost_at"] / 1000, UTC)
         assert [findings(status, lost + timedelta(days))[0].verdict for days in (6, 8)] == ["warn", "ok"]
 
@@ -416,10 +423,10 @@ async def test_files_that_are_put_back_count_again(tmp_path, identity):
         await rig.write(12)
         await rig.work()
         await restart("a/audit", "kept")
-        assert await rig.leader.audit_log.gone() == [(1, 10)]
+        assert await rig.leader.audit_log.deleted_ranges() == [(1, 10)]
         await restart("kept", "a/audit")
         assert await rig.numbers() == list(range(1, 16))
-        assert (await status_of(rig.all["a"], is_whole=True)).disk.lost_at is None
+        assert (await build_audit_status(rig.all["a"], include_details=True)).disk.lost_at is None
 
 
 async def test_a_fault_in_a_chore_is_its_problem_and_ends_nothing(tmp_path, identity):
@@ -428,10 +435,10 @@ async def test_a_fault_in_a_chore_is_its_problem_and_ends_nothing(tmp_path, iden
 
     async with voters(tmp_path, identity) as rig:
         await rig.write(1)
-        rig.all["a"].chores["cutting"].work = faulty
-        rig.all["a"].chores["losses"].problem = "it is tried again with nothing to do"
+        rig.all["a"].jobs["cutting"].work = faulty
+        rig.all["a"].jobs["losses"].problem = "it is tried again with nothing to do"
         await rig.work()
-        assert [rig.all["a"].chores[name].problem for name in ("cutting", "losses")] == ["7", ""]
+        assert [rig.all["a"].jobs[name].problem for name in ("cutting", "losses")] == ["7", ""]
 
 
 async def test_gone_segments_are_passed_without_a_look_at_the_disk_for_each(tmp_path, identity, monkeypatch):
@@ -455,7 +462,7 @@ async def test_the_state_forgets_the_oldest_segments_and_says_that_they_are_gone
         await rig.write(9)
         await rig.work()
         assert (rig.on_disk("a"), await rig.numbers()) == ([3, 4], [5, 6, 7, 8, 9])
-        assert await rig.leader.audit_log.gone() == [(1, 4)]
+        assert await rig.leader.audit_log.deleted_ranges() == [(1, 4)]
         assert (await rig.leader.audit_log.read(0, NEWEST)).start.number == 4
 
 
@@ -494,7 +501,9 @@ async def test_on_a_full_disk_rows_stay_until_their_segment_can_be_written(tmp_p
             ballast = fill(disk)
             await rig.write(7)
             await rig.work()
-            assert "No space left" in (await status_of(rig.all["a"], is_whole=True)).disk.problem
+            assert (
+                "No space left" in (await build_audit_status(rig.all["a"], include_details=True)).disk.problem
+            )
             assert (await rig.numbers(), list(disk.glob("*/*"))) == (list(range(1, 8)), [])
             (tmp_path / "a" / "audit").unlink()
             await rig.work()
@@ -508,8 +517,11 @@ def test_what_an_archive_has_goes_first_and_what_waits_for_it_has_no_age():
     def keeps(room: int, *, has_archive: bool = True, past: int = 0) -> list[int]:
         one = msgspec.structs.replace(audit_segments.BEFORE_ALL, size=10)
         newest_first = [msgspec.structs.replace(one, number=n, archive=n in (3, 4)) for n in (5, 4, 3, 2, 1)]
-        found = kept(
-            newest_first, Room(room, room), lambda each: each.number <= past, has_archive=has_archive
+        found = select_retained(
+            newest_first,
+            SegmentDiskBudget(room, room),
+            lambda each: each.number <= past,
+            has_archive=has_archive,
         )
         return sorted(each.number for each in found)
 
@@ -524,6 +536,6 @@ def test_what_an_archive_has_goes_first_and_what_waits_for_it_has_no_age():
 
 
 def test_segments_give_way_on_a_disk_that_fills_up_but_are_not_given_up_for_others():
-    assert room_of(20_000, used=100, free=900_000, total=1_000_000) == (20_000, 20_000)
-    assert room_of(20_000, used=6_000, free=0, total=10_000) == (5_000, 5_000)
-    assert room_of(20_000, used=500, free=0, total=10_000) == (-500, 1_000)
+    assert compute_disk_budget(20_000, used=100, free=900_000, total=1_000_000) == (20_000, 20_000)
+    assert compute_disk_budget(20_000, used=6_000, free=0, total=10_000) == (5_000, 5_000)
+    assert compute_disk_budget(20_000, used=500, free=0, total=10_000) == (-500, 1_000)

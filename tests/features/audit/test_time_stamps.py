@@ -22,11 +22,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Purpose
 from rfc3161_client import decode_timestamp_response
 
 from node.errors import Unavailable
-from node.features.audit.enclosed import verify as enclosed
-from node.features.audit.stamp_format import StampInvalid, read_stamp, request_for
-from node.features.audit.time_stamps import check_address, fetch_stamp
-from node.features.audit.verify import read_authorities
-from node.features.audit.verify_stamp import check_stamp
+from node.features.audit.log.enclosed import verify as enclosed
+from node.features.audit.log.timestamps.rfc3161 import TimestampInvalid, encode_request, parse_timestamp
+from node.features.audit.log.timestamps.tsa_client import fetch_timestamp, validate_tsa_url
+from node.features.audit.log.verification.export_verifier import read_authorities
+from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
 from tests.time_authority import TimeAuthority
 from tests.transcripts import Transcribed, transcribed
 
@@ -42,7 +42,9 @@ def authority(tmp_path: Path) -> Iterator[TimeAuthority]:
 async def refusal(url: str, timeout_s: float = 60) -> str:
     """The text of the error, for an address with secrets in every place."""
     with pytest.raises(Unavailable) as raised:
-        await fetch_stamp(url.replace("//", "//ann:hush@") + "/hush?key=hush", DIGEST, timeout_s=timeout_s)
+        await fetch_timestamp(
+            url.replace("//", "//ann:hush@") + "/hush?key=hush", DIGEST, timeout_s=timeout_s
+        )
     assert "hush" not in str(raised.value)
     assert raised.value.__cause__ is None
     return str(raised.value)
@@ -54,7 +56,7 @@ async def test_openssl_accepts_the_stamp_for_the_digest_and_no_other(
 ) -> None:
     authority.chain = chain
     before = int(time.time())
-    stamp = await fetch_stamp(authority.url, DIGEST)
+    stamp = await fetch_timestamp(authority.url, DIGEST)
     assert before <= stamp.at_ms / 1000 <= time.time()
     assert authority.accepts(stamp.answer, DIGEST)
     assert not authority.accepts(stamp.answer, sha256(DIGEST).digest())
@@ -66,7 +68,7 @@ async def test_openssl_accepts_the_stamp_for_the_digest_and_no_other(
 def test_a_stamp_of_a_chosen_time_is_as_good_as_one_of_openssl(authority: TimeAuthority, at_ms: int) -> None:
     stamp = authority.stamp_at(DIGEST, at_ms)
     assert authority.accepts(stamp, DIGEST)
-    assert read_stamp(stamp).at_ms == at_ms
+    assert parse_timestamp(stamp).at_ms == at_ms
 
 
 @pytest.mark.parametrize(
@@ -79,10 +81,10 @@ async def test_authorities_that_are_set_otherwise_are_understood(tmp_path: Path,
             file.write(
                 f"{settings}\ntsa_name = yes\nordering = yes\naccuracy = secs:1\nclock_precision_digits = 6\n"
             )
-        stamp = await fetch_stamp(authority.url, DIGEST)
+        stamp = await fetch_timestamp(authority.url, DIGEST)
     for name in ("ca.pem", "chain.pem", "signer.pem"):  # any of them may end the chain
         trusted = read_authorities((tmp_path / name).read_bytes())
-        assert check_stamp(stamp.answer, DIGEST, trusted).at_ms == stamp.at_ms
+        assert verify_timestamp(stamp.answer, DIGEST, trusted).at_ms == stamp.at_ms
 
 
 @pytest.mark.parametrize(
@@ -99,18 +101,18 @@ def test_a_certificate_that_may_not_stamp_is_refused_as_by_openssl(
     authority = TimeAuthority(tmp_path, **unfit)
     stamp = authority.stamp_at(DIGEST, 1_700_000_000_000)
     assert not authority.accepts(stamp, DIGEST)
-    with pytest.raises(StampInvalid, check=transcribed()):
-        check_stamp(stamp, DIGEST, read_authorities(authority.ca_file.read_bytes()))
+    with pytest.raises(TimestampInvalid, check=transcribed()):
+        verify_timestamp(stamp, DIGEST, read_authorities(authority.ca_file.read_bytes()))
 
 
 def test_another_certificate_for_the_same_key_is_refused(tmp_path: Path) -> None:
     stamp = TimeAuthority(tmp_path).stamp_at(DIGEST, 1_700_000_000_000)
-    with pytest.raises(StampInvalid, check=transcribed()):
-        check_stamp(stamp.replace(b"by a long name", b"by a fine name"), DIGEST, ())
+    with pytest.raises(TimestampInvalid, check=transcribed()):
+        verify_timestamp(stamp.replace(b"by a long name", b"by a fine name"), DIGEST, ())
 
 
 async def test_the_user_in_the_address_logs_in(authority: TimeAuthority) -> None:
-    await fetch_stamp(authority.url.replace("//", "//ann:hush@"), DIGEST)
+    await fetch_timestamp(authority.url.replace("//", "//ann:hush@"), DIGEST)
     assert authority.authorization == "Basic " + base64.b64encode(b"ann:hush").decode()
 
 
@@ -134,14 +136,14 @@ async def test_what_is_no_stamp_is_named(
 
 
 async def test_a_refusal_is_told_in_the_words_of_the_authority(authority: TimeAuthority) -> None:
-    authority.answer = lambda _: (200, authority.reply(request_for(b"short", 1)))
+    authority.answer = lambda _: (200, authority.reply(encode_request(b"short", 1)))
     assert await refusal(authority.url) == transcribed("Bad message digest.")
 
 
 async def test_an_answer_to_another_request_is_not_taken(authority: TimeAuthority) -> None:
     authority.answer = lambda request: (200, authority.reply(request.replace(DIGEST, bytes(32))))
     assert await refusal(authority.url) == transcribed()
-    authority.answer = lambda _: (200, authority.reply(request_for(DIGEST, 1)))
+    authority.answer = lambda _: (200, authority.reply(encode_request(DIGEST, 1)))
     assert "nonce" in await refusal(authority.url)
 
 
@@ -168,7 +170,7 @@ def test_https_needs_a_trusted_certificate(tmp_path: Path) -> None:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "crt", tmp_path / "key")
     # aiohttp reads the variable when it is imported.
-    program = "import asyncio, sys; from node.features.audit.time_stamps import fetch_stamp as f; "
+    program = "import asyncio, sys; from node.features.audit.log.timestamps.tsa_client import fetch_timestamp as f; "
     program += "asyncio.run(f(sys.argv[1], bytes(32)))"
     with TimeAuthority(tmp_path / "tsa", tls=tls) as authority:
         assert "SSL_CERT_FILE" in asyncio.run(refusal(authority.url))
@@ -191,9 +193,9 @@ def test_https_needs_a_trusted_certificate(tmp_path: Path) -> None:
     ],
 )
 def test_what_is_no_address_is_refused_without_being_repeated(url: str) -> None:
-    check_address("https://ann:hush@tsa.example.org:8443/a?b=c")
+    validate_tsa_url("https://ann:hush@tsa.example.org:8443/a?b=c")
     with pytest.raises(ValueError, check=transcribed()) as raised:
-        check_address(url)
+        validate_tsa_url(url)
     assert "hush" not in str(raised.value)
 
 
@@ -203,12 +205,12 @@ def verdicts(stamp: bytes, ca_file: Path | None, monkeypatch: pytest.MonkeyPatch
     text = ca_file.read_text() if ca_file else ""
     results = []
     for check in (
-        lambda: check_stamp(stamp, DIGEST, read_authorities(text.encode()) if text else ()),
+        lambda: verify_timestamp(stamp, DIGEST, read_authorities(text.encode()) if text else ()),
         lambda: enclosed.check_stamp(stamp, {"until": 0}, enclosed.certificates_in(text)),
     ):
         try:
             results.append(bool(check()))
-        except (StampInvalid, ValueError):
+        except (TimestampInvalid, ValueError):
             results.append(False)
     return results
 
@@ -219,7 +221,7 @@ def openssl_stamp(directory: Path, settings: str) -> tuple[TimeAuthority, bytes]
     with (directory / "tsa.cnf").open("a") as file:
         file.write(f"{settings}\ncerts = all.pem\n")
     (directory / "all.pem").write_text((directory / "chain.pem").read_text() + authority.ca_file.read_text())
-    return authority, authority.reply(request_for(DIGEST, 1))
+    return authority, authority.reply(encode_request(DIGEST, 1))
 
 
 def test_a_stamp_that_names_a_certificate_outside_its_chain_passes_both_verifiers_and_the_documented_commands(

@@ -8,11 +8,17 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from node.coordinator.state.audit_chain import START, digest, link
-from node.coordinator.state.audit_records import text_of
-from node.features.audit.verify import ChainBroken, read_authorities, record_line, seal_line, verify
-from node.identity.identity import found_cluster
-from node.identity.seals import signer_of
+from node.coordinator.state.audit.audit_chain import START, digest, link
+from node.coordinator.state.audit.audit_records import text_of
+from node.features.audit.log.verification.export_verifier import (
+    ChainBroken,
+    read_authorities,
+    record_line,
+    seal_line,
+    verify,
+)
+from node.identity.chain_signatures import signer_of
+from node.identity.identity import bootstrap_cluster
 from tests.features.audit.chains import export_of, some_record
 from tests.transcripts import transcribed
 
@@ -88,7 +94,7 @@ def test_a_chain_that_was_made_anew_does_not_fit_its_seal(lines, signer, authori
 
 
 def test_a_seal_of_another_cluster_does_not_hold(tmp_path, authorities, now):
-    stranger = signer_of(found_cluster(tmp_path, node_id="n1"))
+    stranger = signer_of(bootstrap_cluster(tmp_path, node_id="n1"))
     assert broken(export_of([some_record(1)], stranger, wall=now), authorities).message == transcribed()
 
 
@@ -159,6 +165,6 @@ def test_any_changed_byte_of_a_record_is_found_and_located(lines, authorities, d
 def test_a_later_version_may_say_more_in_a_record(signer, authorities, now):
     text = text_of(some_record(1))[:-1] + b',"later":[1]}'
     hash = link(START, digest(text))
-    lines = [seal_line(signer.seal("audit", 0, START, wall=now)), record_line(text, hash)]
-    lines.append(seal_line(signer.seal("audit", 1, hash, wall=now)))
+    lines = [seal_line(signer.sign("audit", 0, START, wall=now)), record_line(text, hash)]
+    lines.append(seal_line(signer.sign("audit", 1, hash, wall=now)))
     assert verify(lines, authorities).last == 1

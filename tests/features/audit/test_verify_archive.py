@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 
 from cli.main import main
-from node.features.audit.archive_files import DirectoryFiles
-from node.features.audit.papers import Statement
-from node.features.audit.side_by_side import side_by_side
-from node.features.audit.verify_archive import verify_archive
-from node.features.audit.verify_papers import Fault
-from node.features.audit.verify_records import check_records
+from node.features.audit.log.archive_format import SegmentStatement
+from node.features.audit.log.verification.archive_readers import DirectoryArchiveReader
+from node.features.audit.log.verification.archive_verifier import verify_archive
+from node.features.audit.log.verification.common_checks import AuditVerificationError
+from node.features.audit.log.verification.process_pool import parallel_map
+from node.features.audit.log.verification.record_verifier import check_records
 from tests.features.audit.archives import (
     CLUSTER,
     ELSEWHERE,
@@ -148,8 +148,8 @@ def test_what_cannot_be_checked_is_named(
 @pytest.mark.parametrize("size", [1023, 1024, 1025, 5000])
 def test_records_are_read_across_blocks_and_small_trees(size: int) -> None:
     (segment,) = segments_of([size], NODE, None)
-    check_records(io.BytesIO(gzip.compress(segment.lines(), 0)), Statement(**segment.statement()))
-    check_records(io.BytesIO(gzip.compress(segment.lines(), 6)), Statement(**segment.statement()))
+    check_records(io.BytesIO(gzip.compress(segment.lines(), 0)), SegmentStatement(**segment.statement()))
+    check_records(io.BytesIO(gzip.compress(segment.lines(), 6)), SegmentStatement(**segment.statement()))
 
 
 @pytest.mark.parametrize("name", ["first", "last", "since", "until", "previous", "hash", "root"])
@@ -157,17 +157,17 @@ def test_all_that_a_seal_says_of_its_records_is_held_against_them(name: str) -> 
     (segment,) = segments_of([3], NODE, None)
     says = segment.statement()
     says[name] = "ab" * 32 if isinstance(says[name], str) else says[name] + 1
-    with pytest.raises(Fault):
-        check_records(io.BytesIO(gzip.compress(segment.lines())), Statement(**says))
+    with pytest.raises(AuditVerificationError):
+        check_records(io.BytesIO(gzip.compress(segment.lines())), SegmentStatement(**says))
 
 
 @pytest.mark.parametrize("byte", [b"x", b"\n"])
 def test_a_file_that_unpacks_to_a_gigabyte_takes_little_memory(byte: bytes) -> None:
     file = io.BytesIO(gzip.compress(byte * 2**23) * 128)
-    statement = Statement(**segments_of([1], NODE, None)[0].statement())
+    statement = SegmentStatement(**segments_of([1], NODE, None)[0].statement())
     tracemalloc.start()
     try:
-        with pytest.raises(Fault):
+        with pytest.raises(AuditVerificationError):
             check_records(file, statement)
         assert tracemalloc.get_traced_memory()[1] < 2**22
     finally:
@@ -179,14 +179,14 @@ def test_several_processes_name_the_first_fault_and_end_with_it(
 ) -> None:
     segments = segments_of([1] * 230, NODE, stamper)
     files = files_of(segments, NODE.authority()) | {segments[209].name(STAMP): b""}
-    archive = DirectoryFiles(write(tmp_path, files | {segments[210].name(RECORDS): b""}))
+    archive = DirectoryArchiveReader(write(tmp_path, files | {segments[210].name(RECORDS): b""}))
     seen = []
 
     def progress(done: int, total: int) -> None:
         seen.append((done, total, len(multiprocessing.active_children()) - others))
 
     others = len(multiprocessing.active_children())
-    with pytest.raises(Fault) as raised:
+    with pytest.raises(AuditVerificationError) as raised:
         verify_archive(archive, processes=2, progress=progress)
     assert (raised.value.kind, raised.value.cluster, raised.value.segment) == ("stamp", CLUSTER, 210)
     assert seen[-1] == (209, 230, 2)
@@ -195,7 +195,7 @@ def test_several_processes_name_the_first_fault_and_end_with_it(
 
 def test_a_process_that_dies_is_an_error_and_no_verdict() -> None:
     with pytest.raises(OSError, check=transcribed()):
-        list(side_by_side(os._exit, [1, 1], 2))
+        list(parallel_map(os._exit, [1, 1], 2))
 
 
 @pytest.mark.skipif(

@@ -11,17 +11,17 @@ from types import SimpleNamespace
 from typing import Any
 
 from node.caller import Caller
-from node.coordinator.audit_log.wanted import Wanted
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.audit.audit_records import ReportedCall
 from node.errors import Unavailable
 from node.features import schema
-from node.features.audit.custody import Custody
-from node.identity.identity import Identity
-from node.identity.keeper import IdentityKeeper
-from node.identity.seals import signer_of
+from node.features.audit.log.maintenance import AuditMaintenance
+from node.identity.chain_signatures import signer_of
+from node.identity.identity import NodeIdentity
+from node.identity.manager import IdentityManager
 from tests.unit.coordinator.rig import MemoryLog, Plans
 
 NEWEST = 1 << 62
@@ -46,18 +46,18 @@ class MovedClock:
 class Voters:
     """By their names; `a` leads at first."""
 
-    def __init__(self, directory: Path, identity: Identity, ago_s: float) -> None:
+    def __init__(self, directory: Path, identity: NodeIdentity, ago_s: float) -> None:
         self.directory = directory
-        self.keeper = IdentityKeeper(directory, identity, tls=False)
+        self.keeper = IdentityManager(directory, identity, tls=False)
         self.clock = MovedClock(ago_s)
         self.log = MemoryLog()
-        self.all: dict[str, Custody] = {}
+        self.all: dict[str, AuditMaintenance] = {}
         self.away: set[str] = set()
         self.pieces = 0  # that were asked of another voter
         self._serving: dict[str, Any] = {}
         self.leader: Coordinator
 
-    def add(self, name: str, **settings: Any) -> Custody:
+    def add(self, name: str, **settings: Any) -> AuditMaintenance:
         self.clock.is_real = False
         coordinator = Coordinator(
             self.directory / name,
@@ -73,11 +73,11 @@ class Voters:
         node = SimpleNamespace(
             node_id=name,
             cluster_id=self.keeper.identity.cluster_id,
-            keeper=self.keeper,
+            identity_manager=self.keeper,
             calls=calls,
             voters=lambda: frozenset(self.all),
         )
-        self.all[name] = Custody(node, coordinator)
+        self.all[name] = AuditMaintenance(node, coordinator)
         return self.all[name]
 
     async def _stream(self, peer: str, method: str, payload: bytes) -> AsyncIterator[bytes]:
@@ -103,13 +103,13 @@ class Voters:
         custody.close()
         await custody.coordinator.close()
 
-    async def tell(self, calls: Sequence[Reported]) -> None:
+    async def tell(self, calls: Sequence[ReportedCall]) -> None:
         await self.leader.propose(c.ReportCalls("a", list(calls)), caller=Caller("node:a", "", "", "node"))
 
     async def write(self, count: int, who: str = "local:ann") -> None:
         first = self.leader.state.audit.number + 1
         caller = Caller(who, "default", "admin", "local")
-        await self.tell([Reported(caller, "putValue", f"k{first + at}", "done") for at in range(count)])
+        await self.tell([ReportedCall(caller, "putValue", f"k{first + at}", "done") for at in range(count)])
 
     def follow(self) -> None:
         for name, custody in self.all.items():
@@ -124,20 +124,24 @@ class Voters:
         self.clock.is_real = True
         for _ in range(4):
             for name, custody in self.all.items():
-                for chore_name, chore in custody.chores.items():
+                for chore_name, chore in custody.jobs.items():
                     self.follow()
                     may = name not in self.away and (
-                        custody.coordinator is self.leader or not chore.is_leaders
+                        custody.coordinator is self.leader or not chore.is_leader_only
                     )
                     if may and chore_name not in but and (chore.problem or chore.is_due()):
-                        await custody._do(chore_name, chore)
+                        await custody._run_job(chore_name, chore)
 
-    async def found(self, wanted: Wanted | None = None, *, limit: int = 500) -> list[dict[str, Any]]:
+    async def found(
+        self, wanted: AuditRecordFilter | None = None, *, limit: int = 500
+    ) -> list[dict[str, Any]]:
         """Oldest first, as a search from the newest on finds them."""
         await self.leader.audit_log.head()
         texts, below = [], NEWEST
         while below is not None:
-            page, below = await self.leader.audit_log.newest(wanted or Wanted(), below=below, limit=limit)
+            page, below = await self.leader.audit_log.newest(
+                wanted or AuditRecordFilter(), below=below, limit=limit
+            )
             assert len(page) <= limit
             texts += page
         return [json.loads(text) for text in reversed(texts)]
@@ -151,7 +155,7 @@ class Voters:
 
 @contextlib.asynccontextmanager
 async def voters(
-    directory: Path, identity: Identity, names: str = "a", *, ago_s: float = 20 * HOUR_S, **settings: Any
+    directory: Path, identity: NodeIdentity, names: str = "a", *, ago_s: float = 20 * HOUR_S, **settings: Any
 ) -> AsyncIterator[Voters]:
     rig = Voters(directory, identity, ago_s)
     try:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from node.coordinator.state.audit_records import TEXT_CHARS_MAX
-from node.features.audit_events.questions import changes
-from node.features.audit_events.state import in_words
+from node.coordinator.state.audit.audit_records import TEXT_CHARS_MAX
+from node.features.audit.events.queries import batch_setting_changes
+from node.features.audit.events.state import format_setting_changes
 from node.identity.master_keys import MasterKeys
-from node.process.chosen import KEY_FILE, chosen
+from node.language.steps.base import NamedClient
 from node.process.settings import NodeSettings
-from node.worker.proxies import Proxies
-from workflow.steps.base import NamedClient
+from node.process.settings_digest import KEY_FILE, non_default_settings
+from node.worker.http_steps.proxies import Proxies
 
 
 def chosen_with(directory: Path, password: str = "hunter2", token: str = "first") -> dict[str, str]:
@@ -25,14 +25,14 @@ def chosen_with(directory: Path, password: str = "hunter2", token: str = "first"
         http_clients={"bank": NamedClient("https://bank.example", {"Authorization": password})},
         master_keys=MasterKeys([bytes(32)]),
     )
-    return chosen(settings)
+    return non_default_settings(settings)
 
 
 def test_numbers_and_switches_are_told_with_their_values_and_all_else_by_name(tmp_path: Path):
     found = chosen_with(tmp_path)
     assert "hunter2" not in repr(found)
     del found["version"]
-    assert set(in_words(found).split(", ")) == {
+    assert set(format_setting_changes(found).split(", ")) == {
         *("cluster.voters=5", "worker.language.allow_http=true", "master_keys"),
         *("tracing.endpoint", "worker.proxies.https", "worker.http_clients"),
     }
@@ -40,9 +40,9 @@ def test_numbers_and_switches_are_told_with_their_values_and_all_else_by_name(tm
 
 def test_another_password_is_a_change_and_another_join_token_is_none(tmp_path: Path):
     before = chosen_with(tmp_path)
-    assert list(changes(before, chosen_with(tmp_path, token="second"))) == []
-    (changed,) = changes(before, chosen_with(tmp_path, "hunter3"))
-    assert in_words(changed) == "tracing.endpoint, worker.http_clients, worker.proxies.https"
+    assert list(batch_setting_changes(before, chosen_with(tmp_path, token="second"))) == []
+    (changed,) = batch_setting_changes(before, chosen_with(tmp_path, "hunter3"))
+    assert format_setting_changes(changed) == "tracing.endpoint, worker.http_clients, worker.proxies.https"
 
 
 def test_no_digest_can_be_made_without_the_key_of_the_node(tmp_path: Path):
@@ -54,6 +54,6 @@ def test_no_digest_can_be_made_without_the_key_of_the_node(tmp_path: Path):
 
 def test_many_changes_go_into_several_records_and_no_name_is_cut():
     before = {f"coordinator.limit_{number:03}": "=1" for number in range(100)}
-    words = [in_words(part) for part in changes(before, {})]
+    words = [format_setting_changes(part) for part in batch_setting_changes(before, {})]
     assert max(map(len, words)) <= TEXT_CHARS_MAX
     assert ", ".join(words).split(", ") == [f"{name}=default" for name in before]

@@ -9,22 +9,22 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from node.caller import Caller, Known, acting_as
+from node.caller import Caller, LoggedCaller, acting_as
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.run.commands.tenants import ReportCalls
 from node.coordinator.settings import Settings
-from node.coordinator.state.audit_records import DONE, AuditRecord, Reported, record_of
-from node.features.audit_streams.background import Streamer
-from node.features.audit_streams.feed import Pace
-from node.features.audit_streams.questions import GetStream, PutStream
-from node.features.audit_streams.state import LEVEL, STREAMS, Spec, Stream
-from node.features.audit_streams.views import StreamView
+from node.coordinator.state.audit.audit_records import DONE, AuditRecord, ReportedCall, record_of
+from node.features.audit.streams.background import AuditStreamManager
+from node.features.audit.streams.feed import StreamTiming
+from node.features.audit.streams.queries import GetAuditStream, PutAuditStreamRequest
+from node.features.audit.streams.state import LEVEL, STREAMS, AuditStream, AuditStreamSpec
+from node.features.audit.streams.views import StreamView
 from node.worker.settings import WorkerSettings
 from tests.unit.coordinator.rig import running
 from tests.waiting import until
 
-QUICK = Pace(
-    look_s=0.02,
+QUICK = StreamTiming(
+    poll_s=0.02,
     mark_s=0.3,
     resend_s=0.3,
     settle_s=0.1,
@@ -38,28 +38,32 @@ QUICK = Pace(
 
 
 class Leader:
-    def __init__(self, engine: Coordinator, pace: Pace, worker: WorkerSettings) -> None:
+    def __init__(self, engine: Coordinator, pace: StreamTiming, worker: WorkerSettings) -> None:
         self.engine = engine
         self.secrets: dict[str, str] = {}
         self.term = 1
-        self.streamer = Streamer(engine, "c1", worker, lambda *_: self.secrets, lambda: self.term, pace)
+        self.streamer = AuditStreamManager(
+            engine, "c1", worker, lambda *_: self.secrets, lambda: self.term, pace
+        )
 
     @property
     def head(self) -> int:
         return self.engine.state.audit.number
 
     @property
-    def row(self) -> Stream:
+    def row(self) -> AuditStream:
         return STREAMS.of(self.engine.state)["", "siem"]
 
     async def put(self, to: str, since: float | None = None, **more: Any) -> None:
-        spec = Spec(to=to, **({"by_operator": True} | more))
+        spec = AuditStreamSpec(to=to, **({"by_operator": True} | more))
         with acting_as(Caller("ann", "default", "admin", "token", everywhere=True)):
-            await PutStream("", "siem", spec, since).answer(self.engine, False)
+            await PutAuditStreamRequest("", "siem", spec, since).execute(self.engine, False)
 
     async def make(self, count: int, target: str = "x", outcome: str = DONE, tenant: str = "shop") -> int:
         """Records; the number of the last."""
-        call = Reported(Known("bob", tenant, "admin", "token", "10.0.0.7"), "putValue", target, outcome)
+        call = ReportedCall(
+            LoggedCaller("bob", tenant, "admin", "token", "10.0.0.7"), "putValue", target, outcome
+        )
         for start in range(0, count, 1000):
             await self.engine.propose(
                 ReportCalls("n1", [call] * min(1000, count - start)), caller=Caller("n1", "", "", "")
@@ -67,7 +71,7 @@ class Leader:
         return self.head
 
     async def view(self) -> StreamView:
-        return await GetStream("", "siem").answer(self.engine)
+        return await GetAuditStream("", "siem").execute(self.engine)
 
     async def until(self, condition: Callable[[StreamView], object]) -> StreamView:
         async def matching_view():
@@ -79,7 +83,9 @@ class Leader:
         """All records are, and the replicated state says so."""
         return await self.until(
             lambda view: (
-                view.state == "up" and self.row.progress.whole_up_to == self.head and not self.row.down_since
+                view.state == "up"
+                and self.row.progress.complete_up_to == self.head
+                and not self.row.down_since
             )
         )
 

@@ -6,15 +6,15 @@ import asyncio
 
 import pytest
 
-from node.coordinator.audit_log.reading import Stretch
+from node.coordinator.audit_log.reader import AuditRecordRange
 from node.errors import RequestInvalid
-from node.features.audit_streams import otlp_logs
-from node.features.audit_streams.source import Source
+from node.features.audit.streams import otlp_logs
+from node.features.audit.streams.source import AuditStreamSource
+from node.language.steps.base import Settings
 from node.worker.settings import WorkerSettings
 from tests.features.audit_streams.receivers import web
 from tests.features.audit_streams.rig import leading
 from tests.transcripts import transcribed
-from workflow.steps.base import Settings
 
 NEXT_DOOR = WorkerSettings(language=Settings(allow_http=True, allow_localhost=True))
 
@@ -66,7 +66,7 @@ async def test_a_record_that_cannot_be_read_does_not_end_the_node(tmp_path, monk
         async with leading(tmp_path) as leader:
             read = leader.engine.audit_log.read
 
-            async def damaged(after: int, up_to: int) -> Stretch:
+            async def damaged(after: int, up_to: int) -> AuditRecordRange:
                 found = await read(after, up_to)
                 return found._replace(texts=[b"\0" for _ in found.texts])
 
@@ -80,18 +80,22 @@ async def test_a_stream_that_waits_for_old_records_holds_up_no_other(tmp_path, m
     async with leading(tmp_path) as leader:
         await leader.make(5)
         await leader.engine.audit_log.head()
-        read, answered, source = leader.engine.audit_log.read, asyncio.Event(), Source(leader.engine)
+        read, answered, source = (
+            leader.engine.audit_log.read,
+            asyncio.Event(),
+            AuditStreamSource(leader.engine),
+        )
 
-        async def slow_for_the_first(after: int, up_to: int) -> Stretch:
+        async def slow_for_the_first(after: int, up_to: int) -> AuditRecordRange:
             if after == 0:
                 await answered.wait()
             return await read(after, up_to)
 
         monkeypatch.setattr(leader.engine.audit_log, "read", slow_for_the_first)
-        waiting = asyncio.gather(source.new(0), source.new(0))
+        waiting = asyncio.gather(source.read_new(0), source.read_new(0))
         await asyncio.sleep(0)
         try:
-            assert (await asyncio.wait_for(source.new(4), 5)).end.number == 5
+            assert (await asyncio.wait_for(source.read_new(4), 5)).end.number == 5
         finally:
             answered.set()
             one, other = await waiting
@@ -124,5 +128,5 @@ def test_of_a_collectors_answer_only_the_first_fields_are_read(monkeypatch):
     reads, read = [], otlp_logs._read_varint
     monkeypatch.setattr(otlp_logs, "_read_varint", lambda *given: reads.append(1) or read(*given))
     many = b"\x18\x00" * 10_000
-    assert otlp_logs.rejected(otlp_logs._field(1, b"\x08\x02\x12\x02no" + many) + many) == (2, "no")
+    assert otlp_logs.parse_rejections(otlp_logs._field(1, b"\x08\x02\x12\x02no" + many) + many) == (2, "no")
     assert len(reads) < 1000

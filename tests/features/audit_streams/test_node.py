@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from cli.audit_stream_health import findings
+from cli.doctor.audit_stream_checks import findings
 from node.identity.master_keys import new_key_text
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.audit_streams.receivers import free_port, web

@@ -8,17 +8,17 @@ import threading
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.audit_log.reading import Stretch
-from node.coordinator.state.regions import Drill
+from node.coordinator.audit_log.reader import AuditRecordRange
+from node.coordinator.state.cluster.regions import Drill
 from node.errors import RequestInvalid, Unavailable
-from node.features.audit_streams.outlet import in_flight_bytes_max
-from node.features.audit_streams.questions import DeleteStream, PauseStream
+from node.features.audit.streams.queries import DeleteAuditStreamRequest, PauseAuditStreamRequest
+from node.features.audit.streams.sink import in_flight_bytes_max
+from node.language.steps.base import Settings
 from node.worker.settings import WorkerSettings
 from tests.features.audit_streams.receivers import partly, web
 from tests.features.audit_streams.rig import leading
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow.steps.base import Settings
 
 
 def at(receiver, scheme="http"):
@@ -260,18 +260,18 @@ async def test_a_paused_stream_keeps_its_place_and_a_deleted_one_is_silent(tmp_p
         async with leading(tmp_path, commit_s=60) as leader:
             await leader.put(at(receiver))
             await leader.until(lambda view: view.sent)
-            await PauseStream("", "siem", True).answer(leader.engine, False)
+            await PauseAuditStreamRequest("", "siem", True).execute(leader.engine, False)
             await leader.make(5)
             await leader.engine.audit_log.head()
             view = await leader.until(lambda view: view.behind_s > 0.1)
             assert (view.state, view.behind, receiver.numbers()) == ("paused", 5, [1])
-            await PauseStream("", "siem", False).answer(leader.engine, False)
+            await PauseAuditStreamRequest("", "siem", False).execute(leader.engine, False)
             await leader.until(lambda view: not view.behind)
             assert receiver.numbers() == span(1, 6)
             assert leader.row.progress.up_to == 0
             await leader.streamer.drain()
             assert leader.row.progress.up_to == 6
-            await DeleteStream("", "siem").answer(leader.engine, False)
+            await DeleteAuditStreamRequest("", "siem").execute(leader.engine, False)
             await until(lambda: not any(task.get_name() == "audit stream" for task in asyncio.all_tasks()))
 
 
@@ -281,7 +281,7 @@ async def test_what_is_gone_is_named_and_an_archive_that_is_away_holds_up_nothin
             await leader.make(50)
             read, is_away = leader.engine.audit_log.read, True
 
-            async def without_the_first_20(after: int, up_to: int) -> Stretch:
+            async def without_the_first_20(after: int, up_to: int) -> AuditRecordRange:
                 if after < 50 and is_away:
                     raise Unavailable("the archive does not answer")
                 return await read(max(after, 20), up_to)
@@ -331,11 +331,11 @@ async def test_before_a_drill_changes_the_leader_what_was_sent_is_recorded_and_n
             await leader.put(at(receiver))
             head = await leader.make(3)
             await leader.until(lambda view: view.confirmed_up_to == head)
-            assert leader.streamer.sends() == transcribed("siem")
+            assert leader.streamer.unrecorded_sends() == transcribed("siem")
             regions = leader.engine.state.regions
             drill = regions.put_drill(Drill(1, "eu", 10.0, "ann", 0.0, "n1", (), (), writes="ending"))
-            await leader.until(lambda view: not leader.streamer.sends())
-            assert leader.row.progress.whole_up_to == head
+            await leader.until(lambda view: not leader.streamer.unrecorded_sends())
+            assert leader.row.progress.complete_up_to == head
             later = await leader.make(2)
             await asyncio.sleep(0.2)
             assert receiver.numbers() == span(1, head)

@@ -11,14 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from ocsf_json_schema import OcsfJsonSchema, OcsfJsonSchemaEmbedded, get_ocsf_schema
 
-from node.coordinator.audit_log.wanted import Wanted
-from node.coordinator.state.audit_records import AuditRecord, text_of
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.state.audit.audit_records import AuditRecord, text_of
 from node.features.api import routes
-from node.features.audit_streams import ocsf, otlp_logs
-from node.features.audit_streams.addresses import address_of
-from node.features.audit_streams.progress import Progress, Refused
-from node.features.audit_streams.shapes import Shape, number_of, time_of
-from node.features.audit_streams.state import Spec
+from node.features.audit.streams import ocsf, otlp_logs
+from node.features.audit.streams.destinations import parse_destination
+from node.features.audit.streams.formatter import AuditStreamFormatter, parse_record_number, parse_record_time
+from node.features.audit.streams.progress import RejectedRecords, StreamProgress
+from node.features.audit.streams.state import AuditStreamSpec
 
 WORDS = st.sampled_from(
     [
@@ -44,11 +44,13 @@ RECORDS = st.builds(
 
 @given(st.lists(RECORDS, max_size=10), st.none() | WORDS, st.lists(WORDS, max_size=2), st.booleans())
 def test_filters_choose_what_a_search_finds_whatever_people_have_typed(records, tenant, actions, refused):
-    shape = Shape(Spec(to="", tenant=tenant, actions=tuple(actions), only_refused=refused), "s", "c")
-    wanted = Wanted(tenant=tenant, actions=frozenset(actions), refused=refused)
-    chosen = shape.chosen(list(map(text_of, records)))
+    shape = AuditStreamFormatter(
+        AuditStreamSpec(to="", tenant=tenant, actions=tuple(actions), only_refused=refused), "s", "c"
+    )
+    wanted = AuditRecordFilter(tenant=tenant, actions=frozenset(actions), refused=refused)
+    chosen = shape.select(list(map(text_of, records)))
     assert chosen == [text_of(each) for each in records if wanted.matches(each)]
-    assert [(number_of(text), time_of(text)) for text in chosen] == [
+    assert [(parse_record_number(text), parse_record_time(text)) for text in chosen] == [
         (each.number, each.at) for each in records if wanted.matches(each)
     ]
 
@@ -60,7 +62,7 @@ def validator(class_uid):
     return jsonschema.Draft202012Validator(schemas.get_class_schema(name))
 
 
-SHAPE = Shape(Spec(to="", form="ocsf"), "siem", "c1")
+SHAPE = AuditStreamFormatter(AuditStreamSpec(to="", form="ocsf"), "siem", "c1")
 FULL = {
     "target": "t",
     "about": "a",
@@ -76,7 +78,9 @@ FULL = {
 
 
 def event_of(action, tenant="shop", **more):
-    [body] = SHAPE.bodies([text_of(AuditRecord(7, 1797489077351, tenant, "local:ann", action, **more))])
+    [body] = SHAPE.format_records(
+        [text_of(AuditRecord(7, 1797489077351, tenant, "local:ann", action, **more))]
+    )
     event = json.loads(body)
     validator(event["class_uid"]).validate(event)
     return event
@@ -98,7 +102,11 @@ def test_records_of_every_action_and_outcome_fit_the_schemas_of_ocsf():
             "0000:0000:0000:0000:0000:ffff:10.100.100.100",
         ):
             event_of(action, address=address)
-    mark = json.loads(SHAPE.mark(Progress(0, 9, b"h", ((1, 2),), 3, (Refused(4, 4, 1, ""),)), 1797489077351))
+    mark = json.loads(
+        SHAPE.format_mark(
+            StreamProgress(0, 9, b"h", ((1, 2),), 3, (RejectedRecords(4, 4, 1, ""),)), 1797489077351
+        )
+    )
     validator(6003).validate(mark)
     assert mark["unmapped"]["mark"]["up_to"] == 9
 
@@ -133,7 +141,7 @@ def test_an_event_says_what_happened_and_has_all_that_its_record_has(action, out
     ],
 )
 def test_addresses_get_the_usual_port_and_path(text, origin, url):
-    assert (address_of(text).origin, address_of(text).url) == (origin, url)
+    assert (parse_destination(text).origin, parse_destination(text).url) == (origin, url)
 
 
 @pytest.mark.parametrize(
@@ -156,12 +164,12 @@ def test_addresses_get_the_usual_port_and_path(text, origin, url):
 )
 def test_what_is_no_address_is_refused_without_being_repeated(text):
     with pytest.raises(ValueError, match=r"^(has|begins|needs)") as refused:
-        address_of(text)
+        parse_destination(text)
     assert "hunter2" not in str(refused.value)
 
 
 @given(st.binary(max_size=30) | st.binary(max_size=12).map(lambda inner: b"\x0a%c%b" % (len(inner), inner)))
 def test_any_answer_of_a_collector_is_read_as_a_count(answer):
-    count, why = otlp_logs.rejected(answer)
+    count, why = otlp_logs.parse_rejections(answer)
     assert count >= 0
     assert isinstance(why, str)

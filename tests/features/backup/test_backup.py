@@ -12,30 +12,31 @@ from pathlib import Path
 import pytest
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.operations import Retry
+from node.coordinator.operations import RetryOperation
 from node.coordinator.settings import Settings
-from node.coordinator.state.breakpoints import Breakpoint
-from node.coordinator.state.budgets import Terms
-from node.coordinator.state.levels import BREAKPOINTS_LEVEL, COST_LEVEL
-from node.coordinator.state.prices import NodePrice, Prices, price_list_of
+from node.coordinator.state.cost.budgets import BudgetTerms
+from node.coordinator.state.cost.prices import NodePrice, Prices, price_list_of
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.executions.breakpoints import Breakpoint
+from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL, COST_LEVEL
 from node.coordinator.state.state import Stage
-from node.coordinator.state.usage import DAY_S
 from node.errors import Overloaded
 from node.features import schema
 from node.features.backup import recovery as recovering
 from node.features.backup import restore as restoring
-from node.features.backup.format import BackupInvalid, Decoder, Section, verify_backup
-from node.features.backup.in_doubt import begun_again
+from node.features.backup.format import BackupDecoder, BackupInvalid, BackupSection, verify_backup
+from node.features.backup.in_doubt import restart_commands
 from node.features.backup.restore import RestoreRefused, restore_backup
-from node.features.backup.state import BeginAgain
-from node.features.backup.writing import write_backup
-from node.features.breakpoints import questions as breakpoints
-from node.features.breakpoints.state import AddBreakpoint
-from node.features.cost.budgets.questions import GetBudget, PutBudget
+from node.features.backup.state import ResumeAfterRestore
+from node.features.backup.writer import write_backup
+from node.features.cost.budgets.queries import GetBudget, PutBudgetMutation
 from node.features.cost.prices.state import SetPrices
-from node.features.cost.pricing import priced
-from node.features.dead_letters.questions import ListLetters, change_one
-from node.features.dead_letters.views import LetterFilter
+from node.features.cost.pricing import compute_bill
+from node.features.dead_letters.queries import ListDeadLetters, change_one
+from node.features.dead_letters.views import DeadLetterFilter
+from node.features.debugging.breakpoints import queries as breakpoints
+from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.language.messages import BREAKPOINT, SegmentResult, StepPolicy, Wait
 from raft.driver import Raft
 from raft.errors import SettingsInvalid
 from raft.files import DataDirectoryLocked, DirectoryLock
@@ -45,7 +46,6 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, Plans, Rig, raise_level
 from tests.waiting import until
-from workflow.messages import BREAKPOINT, SegmentResult, StepPolicy, Wait
 
 TWO = chain(2)
 WAIT = chain(1, effect="wait")
@@ -129,7 +129,7 @@ async def test_an_execution_that_is_retried_while_the_backup_is_made_is_in_it_as
         pieces = write_backup(rig.engine)
         with (tmp_path / "file").open("wb") as file:
             file.write(await anext(pieces))
-            await rig.engine.operate(id, Retry())
+            await rig.engine.operate(id, RetryOperation())
             assert (await rig.engine.get(id, wait_s=10)).status == "completed"
             await settled(rig.engine)
             async for piece in pieces:
@@ -169,17 +169,18 @@ async def test_dead_letters_are_there_after_a_restore_and_their_numbers_go_on(tm
         for number in range(1, 4):
             await rig.engine.start([rig.request("dead")])
             await until(lambda number=number: rig.engine.replica.state.deadletters.totals.made >= number)
-        await change_one(engine_of(rig.engine).ask, "dl-3", "purge")
-        before = (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items
+        await change_one(engine_of(rig.engine).call_leader, "dl-3", "purge")
+        before = (await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter()))).items
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
     async with node(tmp_path / "b") as rig:
-        assert (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items == before
+        assert (await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter()))).items == before
         assert len(before) == 2
-        await change_one(engine_of(rig.engine).ask, "dl-1", "redrive")
+        await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive")
         await until(lambda: len(rig.engine.replica.state.deadletters) >= 2)
         assert [
-            letter.id for letter in (await engine_of(rig.engine).ask(ListLetters(LetterFilter()))).items
+            letter.id
+            for letter in (await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter()))).items
         ] == ["dl-4", "dl-2"]
 
 
@@ -190,11 +191,11 @@ async def test_a_held_write_is_not_in_doubt_after_a_restore_and_goes_on_when_its
             AddBreakpoint("default", "bp", Breakpoint("w", "s0", "", 1, 0, "ann", 0), 600)
         )
         [view] = await rig.engine.start([rig.request("write")])
-        await until(lambda: rig.engine.state.breakpoints.stopped)
+        await until(lambda: rig.engine.state.breakpoints.paused_counts)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
     async with node(tmp_path / "b") as rig:
-        removed = await breakpoints.remove(engine_of(rig.engine).ask, "default", "bp")
+        removed = await breakpoints.remove(engine_of(rig.engine).call_leader, "default", "bp")
         assert [each.execution_id for each in removed.held] == [view.id]
         [attempt] = rig.engine.state.executions[view.id].attempts.values()
         assert (attempt.stage, attempt.failures, attempt.is_unsure) == (Stage.ACTIVE, 0, False)
@@ -218,14 +219,16 @@ async def test_the_old_clusters_nodes_are_paid_for_up_to_the_backup_and_no_longe
     def paid(state, later_s=0.0) -> float:
         """A second of a node costs 1."""
         today = int(state.now // DAY_S)
-        return float(priced(state, state.now + later_s, range(today - 1, today + 2)).nodes_cost)
+        return float(compute_bill(state, state.now + later_s, range(today - 1, today + 2)).nodes_cost)
 
     async with node(tmp_path / "a", feature_level=schema().level) as rig:
         await raise_level(rig.engine, COST_LEVEL)
         state = rig.engine.state
         up_since = state.node_time.counted_at
         await rig.engine.propose(SetPrices(prices, ""))
-        await engine_of(rig.engine).ask(PutBudget(budget, Terms("5", "refuse"), ["amount", "then"]))
+        await engine_of(rig.engine).call_leader(
+            PutBudgetMutation(budget, BudgetTerms("5", "refuse"), ["amount", "then"])
+        )
         await rig.run("wait")
         await back_up(rig.engine, tmp_path / "file")
     up_s = restore_backup(tmp_path / "file", tmp_path / "b").header.cluster_time - up_since
@@ -233,8 +236,8 @@ async def test_the_old_clusters_nodes_are_paid_for_up_to_the_backup_and_no_longe
         state = rig.engine.state
         assert paid(state) == paid(state, later_s=100) == pytest.approx(up_s, abs=0.05)
         assert price_list_of(state).prices == prices
-        (kept,) = (await engine_of(rig.engine).ask(GetBudget(budget))).standings
-        assert kept.budget.terms == Terms("5", "refuse")
+        (kept,) = (await engine_of(rig.engine).call_leader(GetBudget(budget))).standings
+        assert kept.budget.terms == BudgetTerms("5", "refuse")
         await raise_level(rig.engine, COST_LEVEL)
         new_s = state.now + 100 - state.node_time.counted_at
         assert paid(state, later_s=100) == pytest.approx(up_s + new_s, abs=0.05), "the new node alone"
@@ -259,7 +262,7 @@ async def test_a_write_that_ran_in_the_backup_is_lost_before_the_node_leads(tmp_
 
 async def test_a_restored_cluster_lets_its_tables_know_unless_an_older_release_may_open_it(tmp_path):
     async with node(tmp_path / "a") as rig:
-        assert begun_again(rig.engine.state) == []
+        assert restart_commands(rig.engine.state) == []
         await raise_level(rig.engine, 4)
         await back_up(rig.engine, tmp_path / "file")
     restore_backup(tmp_path / "file", tmp_path / "b")
@@ -269,7 +272,7 @@ async def test_a_restored_cluster_lets_its_tables_know_unless_an_older_release_m
         replica.apply = lambda index, term, commands: seen.extend(commands)
         log.replay(replica)
     *first, (recorded,) = [schema().decode(each).commands for each in seen]
-    assert first == [[BeginAgain()]]
+    assert first == [[ResumeAfterRestore()]]
     assert recorded.feature_level == 1
 
 
@@ -317,9 +320,9 @@ async def test_under_load_each_acknowledged_execution_is_in_the_backup_exactly_o
     with file.open("rb") as source:
         from node.coordinator.state.state import decode_execution
 
-        for section, table, rows in Decoder(source, "file").frames():
+        for section, table, rows in BackupDecoder(source, "file").frames():
             if table == "executions":
-                live = section is Section.LIVE
+                live = section is BackupSection.LIVE
                 found += [decode_execution(row[1]).id if live else row[1] for row in rows]
     assert len(found) == len(set(found))
     assert set(known) <= set(found)

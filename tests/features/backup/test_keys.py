@@ -7,18 +7,18 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.key_rows import KeyRow
+from node.coordinator.state.privacy.key_rows import KeyRow
 from node.coordinator.state.tables import encode
-from node.features.backup.format import BACKUP, BackupInvalid, Decoder, verify_backup, verify_keys
-from node.features.backup.keys import Opened, keys_beside, newer_keys
+from node.features.backup.format import BACKUP_MAGIC, BackupDecoder, BackupInvalid, verify_backup, verify_keys
+from node.features.backup.keys import KeyCoverage, find_newer_key_file, key_file_path
 from node.features.backup.restore import check_backup, restore_backup
-from node.features.backup.writing import write_backup
-from node.values.class_keys import part_of
+from node.features.backup.writer import write_backup
+from node.values.class_keys import derive_key_part
 from tests.features.backup.test_backup import node
 from tests.features.masking import mask_numbers
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
-from thaiyyal.backup_stream import Splitter, prefix
+from thaiyyal.api.backup import BackupSplitter, key_file_prefix
 
 STAYS, ERASED, EXPIRED, FORGOTTEN, BARRED, BATCH, LATER = (bytes([number]) * 13 for number in range(1, 8))
 ITEM = BATCH + b"itemitem"
@@ -28,9 +28,9 @@ def row_of(id: bytes, **more) -> KeyRow:
     return KeyRow("default", "2,1", b"SECRET seed " + id[-4:], b"SECRET " + id[-4:], "w", **more)
 
 
-def unpacked(file: Path, magic: bytes = BACKUP) -> bytes:
+def unpacked(file: Path, magic: bytes = BACKUP_MAGIC) -> bytes:
     with file.open("rb") as source:
-        return encode(list(Decoder(source, "", magic).frames()))
+        return encode(list(BackupDecoder(source, "", magic).frames()))
 
 
 async def mark(rig: Rig) -> None:
@@ -42,12 +42,12 @@ async def mark(rig: Rig) -> None:
 async def back_up(rig: Rig, file: Path) -> Path:
     await rig.run("two")  # an entry, with which the rows are flushed
     keys = bytearray()
-    splitter = Splitter(keys.extend)
+    splitter = BackupSplitter(keys.extend)
     file.write_bytes(
         b"".join([splitter.take(part) async for part in write_backup(rig.engine, with_keys=True)])
     )
     if keys:
-        keys_beside(file).write_bytes(keys)
+        key_file_path(file).write_bytes(keys)
     return file
 
 
@@ -75,8 +75,8 @@ async def two(tmp_path: Path) -> tuple[Path, Path]:
 async def test_newer_keys_open_all_but_what_went_since(two, tmp_path):
     first, second = two
     assert b"SECRET" not in unpacked(first) + unpacked(second)
-    found = restore_backup(first, tmp_path / "b", keys_beside(second))
-    assert found.opened == Opened(whole=2, erased=3, without_key=1, barred=1, live_closed=1)
+    found = restore_backup(first, tmp_path / "b", key_file_path(second))
+    assert found.opened == KeyCoverage(whole=2, erased=3, without_key=1, barred=1, live_closed=1)
     async with node(tmp_path / "b") as rig:
         rows = rig.engine.state.key_rows
         assert rows.get(STAYS) == row_of(STAYS, users=1, hosts=("bank",))
@@ -86,46 +86,48 @@ async def test_newer_keys_open_all_but_what_went_since(two, tmp_path):
         assert rows.fed_by(BATCH, rows.get(BATCH)) == [BARRED]
         ids = [id for id, _ in rows.page()]
         assert [id for id in ids if rows.part(id, "payment")] == [STAYS, BARRED, ITEM]
-        assert rows.part(EXPIRED, "personal") == part_of(row_of(EXPIRED).seed, "personal")
-        assert [each for id in [*ids, LATER] for each in rows.about(row_of(id).subjects)] == [
+        assert rows.part(EXPIRED, "personal") == derive_key_part(row_of(EXPIRED).seed, "personal")
+        assert [each for id in [*ids, LATER] for each in rows.ids_for_subject(row_of(id).subjects)] == [
             STAYS,
             EXPIRED,
             BARRED,
             ITEM,
         ]
         third = await back_up(rig, tmp_path / "third")
-    assert check_backup(first, keys_beside(third)).opened.whole == 2, "a restored cluster's keys fit too"
-    assert newer_keys(verify_backup(first).header, [tmp_path]) == keys_beside(third)
-    assert newer_keys(verify_backup(third).header, [tmp_path]) is None
+    assert check_backup(first, key_file_path(third)).opened.whole == 2, "a restored cluster's keys fit too"
+    assert find_newer_key_file(verify_backup(first).header, [tmp_path]) == key_file_path(third)
+    assert find_newer_key_file(verify_backup(third).header, [tmp_path]) is None
 
 
 async def test_older_keys_bring_back_nothing_that_the_backup_knows_as_erased(two, tmp_path):
     first, second = two
-    assert restore_backup(second, tmp_path / "b", keys_beside(first)).opened == Opened(whole=3, without_key=1)
+    assert restore_backup(second, tmp_path / "b", key_file_path(first)).opened == KeyCoverage(
+        whole=3, without_key=1
+    )
     async with node(tmp_path / "b") as rig:
         rows = rig.engine.state.key_rows
         assert [id for id, row in rows.page() if row.seed] == [STAYS, BARRED]
         assert list(rows.get(EXPIRED).parts) == ["personal"]
-        assert rows.about(row_of(ERASED).subjects) == []
+        assert rows.ids_for_subject(row_of(ERASED).subjects) == []
 
 
 async def test_without_keys_all_stays_closed(two, tmp_path):
-    assert restore_backup(two[0], tmp_path / "b").opened == Opened(without_key=6, live_closed=2)
+    assert restore_backup(two[0], tmp_path / "b").opened == KeyCoverage(without_key=6, live_closed=2)
     assert b"SECRET" not in (tmp_path / "b" / "live.db").read_bytes()
 
 
 async def test_keys_that_do_not_fit_are_refused_before_anything_is_written(two, tmp_path):
     first, second = two
     async with node(tmp_path / "c") as rig:
-        assert not keys_beside(await back_up(rig, tmp_path / "unmarked")).exists()
+        assert not key_file_path(await back_up(rig, tmp_path / "unmarked")).exists()
         await mark(rig)
         other = await back_up(rig, tmp_path / "other")
-    (tmp_path / "cut").write_bytes(keys_beside(second).read_bytes()[:-1])
+    (tmp_path / "cut").write_bytes(key_file_path(second).read_bytes()[:-1])
     for file, keys in (
-        (first, keys_beside(other)),
+        (first, key_file_path(other)),
         (first, tmp_path / "cut"),
         (first, second),
-        (keys_beside(first), None),
+        (key_file_path(first), None),
     ):
         with pytest.raises(BackupInvalid) as refused:
             restore_backup(file, tmp_path / "b", keys)
@@ -135,15 +137,15 @@ async def test_keys_that_do_not_fit_are_refused_before_anything_is_written(two, 
 
 async def test_both_files_say_the_same_moment(two):
     header = verify_backup(two[0]).header
-    assert verify_keys(keys_beside(two[0])).header == header
+    assert verify_keys(key_file_path(two[0])).header == header
     assert min(header.cluster_time, header.applied_term) > 0
 
 
 @pytest.mark.parametrize("keys", [b"", b"the keys"])
 @pytest.mark.parametrize("size", [1, 7, 100])
 def test_the_answer_is_taken_apart_however_it_is_cut(keys, size):
-    whole = (keys and prefix(len(keys))) + keys + b"THAIYYAL-BACKUP\n"
+    whole = (keys and key_file_prefix(len(keys))) + keys + b"THAIYYAL-BACKUP\n"
     taken = bytearray()
-    splitter = Splitter(taken.extend)
+    splitter = BackupSplitter(taken.extend)
     rest = b"".join([splitter.take(whole[at : at + size]) for at in range(0, len(whole), size)])
     assert (taken, rest) == (keys, b"THAIYYAL-BACKUP\n")

@@ -14,7 +14,7 @@ from node.features import schema
 from node.features.backup.format import verify_backup
 from node.features.backup.payloads import FOLDER
 from node.features.backup.restore import restore_backup
-from node.features.backup.writing import write_backup
+from node.features.backup.writer import write_backup
 from node.values.references import CHUNK_BYTES, manifest_of
 from tests.payload_rig import PayloadNode, three_voters, value
 from tests.transcripts import transcribed

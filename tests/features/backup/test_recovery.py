@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.members import Member, secret_hash
+from node.coordinator.state.cluster.members import ClusterMember, secret_hash
 from node.features.backup.recovery import RecoverRefused, inspect_voter, recover_single
 from raft.files import DataDirectoryLocked, DirectoryLock
 from raft.offline import OfflineLog
@@ -39,7 +39,7 @@ async def lost_cluster(directory: Path) -> dict[str, str]:
         )
         secret, _ = await rig.engine.create_token("any", 60.0, 1)
         await rig.engine.admit(
-            secret_hash(secret), Member("x", "h:3", "h:4", "voter", "1", 1, None, {}, key=b"k")
+            secret_hash(secret), ClusterMember("x", "h:3", "h:4", "voter", "1", 1, None, {}, key=b"k")
         )
     add_config(directory, Config({ids["me"]: "h:1", "x": "h:3", "y": "h:5"}, {"z": "h:7"}))
     (directory / "security").mkdir()
@@ -83,7 +83,7 @@ async def test_the_keys_go_before_the_log_changes(tmp_path, monkeypatch):
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patch:
-        patch.setattr(OfflineLog, "become_single", killed)
+        patch.setattr(OfflineLog, "force_single_member", killed)
         with pytest.raises(KeyboardInterrupt):
             await asyncio.to_thread(recover_single, tmp_path)
     assert not (tmp_path / "security").exists()

@@ -9,23 +9,23 @@ from pathlib import Path
 
 import pytest
 
+from node.authorization.evaluator import TENANT
 from node.caller import Caller, acting_as
-from node.coordinator.state.api_tokens import ApiToken
-from node.coordinator.state.levels import LEVEL_0_23, REGIONS_LEVEL
-from node.coordinator.state.rights import Grant
+from node.coordinator.state.auth.api_tokens import ApiToken
+from node.coordinator.state.auth.rbac import TemporaryGrant
+from node.coordinator.state.feature_levels import LEVEL_0_23, REGIONS_LEVEL
 from node.errors import Forbidden, NotFound
 from node.features import schema
-from node.features.access.leader import Admitting
-from node.features.access.questions import ConfirmApiToken, ConfirmGrant
+from node.features.access.policies.state import PutGrant
+from node.features.access.sessions.state import SESSIONS, CreateSession
+from node.features.access.tokens.leader import AccessRegistry
+from node.features.access.tokens.queries import ConfirmApiTokenRequest, ConfirmGrantRequest
 from node.features.backup.recovery import recover_single
 from node.features.backup.restore import restore_backup
-from node.features.backup.writing import write_backup
-from node.features.rules.state import PutGrant
-from node.features.sessions.state import SESSIONS, CreateSession
-from node.features.step_logs.backup import LINES
-from node.features.step_logs.lines import Look
-from node.features.step_logs.store import LogStore, StepLogSettings
-from node.rights.judge import TENANT
+from node.features.backup.writer import write_backup
+from node.features.executions.step_logs.backup import LINES
+from node.features.executions.step_logs.lines import StepLogReadRequest
+from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
 from raft.storage_api import Config
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.backup.test_backup import back_up, node
@@ -42,21 +42,21 @@ PRINTING = {"language": 2, "nodes": [{"id": "say", "type": "log", "data": {"mess
 async def give_access(rig: Rig, level: int) -> None:
     """Create the token `t1`, and the grants `g-1` (admin for Max) and `g-2` (from an admin of all tenants)."""
     await raise_level(rig.engine, level)
-    await Admitting(rig.engine).create(ApiToken("t1", b"hash", "ci", "acme", "admin", 0.0, 0.0), 3600.0)
+    await AccessRegistry(rig.engine).create(ApiToken("t1", b"hash", "ci", "acme", "admin", 0.0, 0.0), 3600.0)
     if level >= LEVEL_0_23:
         await rig.engine.propose(CreateSession("digest", "t1"))
     until = rig.engine.cluster_clock.now() + 3600.0
-    await rig.engine.propose(PutGrant("acme", "g-1", Grant("jwt:max", "admin", until, "", 0.0, "")))
+    await rig.engine.propose(PutGrant("acme", "g-1", TemporaryGrant("jwt:max", "admin", until, "", 0.0, "")))
     await rig.engine.propose(
-        PutGrant("acme", "g-2", Grant("jwt:eve", "admin", until, "", 0.0, "", everywhere=True))
+        PutGrant("acme", "g-2", TemporaryGrant("jwt:eve", "admin", until, "", 0.0, "", everywhere=True))
     )
 
 
 def access_of(rig: Rig) -> tuple[bool, str]:
     """Return whether the token is valid, and the role of Max."""
-    rights = rig.engine.rights
+    rights = rig.engine.authorizer
     assert rights.token_of(HOLDER.subject), "four-eyes checks need the creator of a suspended token too"
-    return rights.as_now(HOLDER) is not None, rights.role_of(MAX, TENANT)
+    return rights.refresh_caller(HOLDER) is not None, rights.role_of(MAX, TENANT)
 
 
 @pytest.mark.parametrize(
@@ -94,20 +94,20 @@ async def test_only_a_permanent_admin_with_the_same_reach_confirms(tmp_path):
     restore_backup(tmp_path / "file", tmp_path / "b")
     async with node(tmp_path / "b") as rig:
 
-        async def confirm(caller: Caller, change: ConfirmApiToken | ConfirmGrant) -> None:
+        async def confirm(caller: Caller, change: ConfirmApiTokenRequest | ConfirmGrantRequest) -> None:
             with acting_as(caller):
-                await change.answer(rig.engine, False)
+                await change.execute(rig.engine, False)
 
         admin = Caller("jwt:ada", "acme", "admin", "jwt")
-        await confirm(admin, ConfirmGrant("acme", "g-1"))
+        await confirm(admin, ConfirmGrantRequest("acme", "g-1"))
         assert access_of(rig) == (False, "admin")
         with pytest.raises(Forbidden):
-            await confirm(admin, ConfirmGrant("acme", "g-2"))
+            await confirm(admin, ConfirmGrantRequest("acme", "g-2"))
         with pytest.raises(Forbidden):
-            await confirm(MAX, ConfirmApiToken("t1"))
+            await confirm(MAX, ConfirmApiTokenRequest("t1"))
         with pytest.raises(NotFound):
-            await confirm(Caller("jwt:bo", "other", "admin", "jwt"), ConfirmApiToken("t1"))
-        await confirm(admin, ConfirmApiToken("t1"))
+            await confirm(Caller("jwt:bo", "other", "admin", "jwt"), ConfirmApiTokenRequest("t1"))
+        await confirm(admin, ConfirmApiTokenRequest("t1"))
         assert access_of(rig) == (True, "admin")
 
 
@@ -154,8 +154,8 @@ def test_a_restored_node_rejects_a_revoked_token_and_reports_missing_logs(tmp_pa
         client.access.revoke_token(leaked.id)
 
     assert restored(tmp_path / "full", tmp_path / "c")["step_logs"] == ("restored", None)
-    with closing(LogStore(tmp_path / "c" / "logs.db", StepLogSettings())) as store:
-        assert [line.text for line in store.read(Look(id)).lines] == ["hello"]
+    with closing(StepLogStore(tmp_path / "c" / "logs.db", StepLogSettings())) as store:
+        assert [line.text for line in store.read(StepLogReadRequest(id)).lines] == ["hello"]
     contents = restored(tmp_path / "plain", tmp_path / "b")
     assert [contents[name] for name in ("api_tokens", "grants", "step_logs", "ended_executions")] == [
         ("suspended", 2),

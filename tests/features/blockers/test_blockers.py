@@ -6,7 +6,7 @@ import json
 from dataclasses import replace
 from urllib.request import Request, urlopen
 
-from cli import blocker_health
+from cli.doctor import blocker_checks
 from tests.waiting import eventually
 
 APPROVAL = {"language": 2, "nodes": [{"id": "boss", "type": "approval", "data": {"timeout": "72h"}}]}
@@ -179,7 +179,7 @@ def test_a_run_that_waits_for_another_schedule_needs_action_once_that_run_has_fa
 
 
 def test_the_number_of_steps_that_a_request_explains_is_bounded(tenant, monkeypatch):
-    monkeypatch.setattr("node.features.blockers.waiting._STEPS_EXPLAINED_MAX", 2)
+    monkeypatch.setattr("node.features.executions.blockers.waiting_executions._STEPS_EXPLAINED_MAX", 2)
     with tenant.client() as client:
         ids = [client.start(one_step(labels={"gpu": f"{tenant.name}-{n}"})).id for n in range(3)]
         eventually(lambda: tenant.request("GET", "/v1/blockers")["truncated"])
@@ -203,13 +203,13 @@ def test_the_remedy_of_doctor_selects_the_tenant_of_the_blocker(tenant):
         webhook(tenant, client)
         client.schedules.pause("orders")
     response = {"blockers": blockers(tenant, "trigger_paused")}
-    [finding] = blocker_health.findings(response, {}, (), queues_reported=False)
+    [finding] = blocker_checks.findings(response, {}, (), queues_reported=False)
     assert finding.what_to_do.startswith(f"THAIYYAL_TENANT={tenant.name} ")
 
 
 def test_doctor_reports_ok_only_if_it_checked_and_found_nothing():
     def verdicts(response, statuses=None):
-        found = blocker_health.findings(response, statuses or {}, (), queues_reported=False)
+        found = blocker_checks.findings(response, statuses or {}, (), queues_reported=False)
         return [each.verdict for each in found]
 
     assert verdicts({"blockers": []}) == ["ok"]

@@ -10,10 +10,10 @@ import socket
 import pytest
 from rich.console import Console
 
-from cli import wait_notices
-from cli.commands import top
-from cli.reasons import connected
-from cli.wait_notices import Notices, explain_execution, waiting_for
+from cli.cluster.commands import top
+from cli.common.read_options import open_client
+from cli.ui import wait_notices
+from cli.ui.wait_notices import WaitNotices, explain_execution, waiting_for
 from tests.waiting import eventually, until
 from thaiyyal.client import RetrySettings
 
@@ -23,12 +23,12 @@ PARENT = {"language": 2, "nodes": [{"id": "call", "type": "sub_workflow", "data"
 
 @pytest.fixture(autouse=True)
 def without_delay(monkeypatch):
-    monkeypatch.setattr("cli.wait_notices.DELAY_S", 0.0)
+    monkeypatch.setattr("cli.ui.wait_notices.DELAY_S", 0.0)
 
 
 @pytest.mark.parametrize("way", ["wait", "events", "follow_logs"])
 async def test_every_way_to_wait_for_an_execution_prints_its_reason(tenant, capsys, way):
-    async with connected([tenant.address], token=tenant.token) as client:
+    async with open_client([tenant.address], token=tenant.token) as client:
         id = (await client.start(SIGNAL)).id
 
         async def wait():
@@ -45,7 +45,7 @@ async def test_every_way_to_wait_for_an_execution_prints_its_reason(tenant, caps
 async def test_the_reason_of_a_child_is_printed_and_no_reason_is_repeated(tenant, capsys):
     async with tenant.async_client() as client:
         await client.register_workflow(SIGNAL, workflow_id="child")
-        id, notices = (await client.start(PARENT)).id, Notices()
+        id, notices = (await client.start(PARENT)).id, WaitNotices()
 
         async def names_the_step_of_the_child():
             await explain_execution(client, id, notices)
@@ -61,7 +61,7 @@ async def test_a_request_that_is_retried_prints_the_error(capsys):
         reserved.bind(("127.0.0.1", 0))  # The socket does not listen, so connections are refused.
         address = f"127.0.0.1:{reserved.getsockname()[1]}"
         retry = RetrySettings(attempts_max=1000, delay_max_s=0.05)
-        async with connected([address], retry=retry) as client:
+        async with open_client([address], retry=retry) as client:
             task = asyncio.create_task(client.status())
             await until(lambda: address in capsys.readouterr().err)
             task.cancel()
@@ -72,7 +72,7 @@ async def test_a_request_that_is_retried_prints_the_error(capsys):
 def test_a_slow_block_prints_its_subject_and_a_fast_one_prints_nothing(capsys, monkeypatch):
     with waiting_for("uv"):
         eventually(lambda: "uv" in capsys.readouterr().err)
-    monkeypatch.setattr("cli.wait_notices.DELAY_S", 3600.0)
+    monkeypatch.setattr("cli.ui.wait_notices.DELAY_S", 3600.0)
     with waiting_for("git"):
         pass
     assert "git" not in capsys.readouterr().err

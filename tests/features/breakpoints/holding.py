@@ -6,21 +6,21 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from node.coordinator.leader.breakpoints import with_breakpoints
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.workers.breakpoints import with_breakpoints
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.breakpoints import held_in
-from node.coordinator.state.breakpoints import Breakpoint
+from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
 from node.coordinator.state.effects import ROW_TIMER
+from node.coordinator.state.executions.breakpoints import Breakpoint
 from node.coordinator.state.state import times_migrated
-from node.features.breakpoints.state import AddBreakpoint, RemoveBreakpoint
+from node.features.debugging.breakpoints.state import AddBreakpoint, RemoveBreakpoint
+from node.language import codec
+from node.language.steps.base import HttpResponse
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.values import from_json
 from tests.features.migrations.play import TENANT, Play
 from tests.marked import step
 from tests.replaying import Witness, WitnessReading
-from workflow import codec
-from workflow.level2.grammar import compile_expression
-from workflow.steps.base import HttpResponse
-from workflow.values import from_json
 
 NOTHING: Any = object()
 
@@ -100,7 +100,8 @@ class Holding(Play):
 
     def held(self, id="x") -> list[str]:
         return sorted(
-            stop.step + "".join(f"[{at}]" for at in scope.path) for scope, _, stop in held_in(self.x(id))
+            stop.step + "".join(f"[{at}]" for at in scope.path)
+            for scope, _, stop in attempts_at_breakpoints(self.x(id))
         )
 
     def problems(self) -> list[str]:

@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.run import commands as c
-from node.coordinator.run.breakpoints import held_in
+from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
 from tests.features.breakpoints.holding import Holding
 from tests.features.migrations.test_every_moment import agreeing, differing, drawn, valid
 
@@ -32,13 +32,13 @@ async def played(seed, versions, act=None) -> Holding:
         else:
             assert await play.step()
     assert len(set(play.keys)) == len(play.keys)
-    assert not play.state.breakpoints.stopped
+    assert not play.state.breakpoints.paused_counts
     play.witness.check()
     return play
 
 
 def some(play):
-    scope, _, stop = play.rng.choice(list(held_in(play.x())))
+    scope, _, stop = play.rng.choice(list(attempts_at_breakpoints(play.x())))
     return {"step": stop.step, "path": scope.path}
 
 
@@ -82,4 +82,4 @@ async def test_edits_skips_migrations_and_time_leave_nothing_held_and_every_mome
     timeline = play.witness.timeline("x")
     play.reading.timeline = lambda id: timeline
     for event in play.events():
-        play.reading.ask(ShowMoment("x", event.seq))
+        play.reading.ask(StateAtEventJob("x", event.seq))

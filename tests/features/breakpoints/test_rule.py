@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.around_approvals import check_none_ahead, check_skip
-from node.coordinator.replay.evaluating import Evaluate
-from node.coordinator.replay.forking.sent import begun_in
-from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.leader.operations.approval_bypass import check_no_downstream_approval, check_skip
+from node.coordinator.replay.evaluation import EvaluateJob
+from node.coordinator.replay.forks.started_steps import steps_started_in
+from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.state import breakpoints as rows
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions import breakpoints as rows
 from node.coordinator.state.state import Stage, encode_execution
 from node.errors import Conflict
-from node.features.breakpoints.state import ExtendBreakpoint
+from node.features.debugging.breakpoints.state import ExtendBreakpoint
+from node.language import codec
+from node.language.messages import BREAKPOINT, SegmentResult, Wait, try_number_of
 from tests.features.breakpoints.holding import Holding, post
 from tests.features.migrations.play import ALONE, LETTER, TENANT, delay, signal, value
 from tests.marked import flow, step
 from tests.transcripts import transcribed
-from workflow import codec
-from workflow.messages import BREAKPOINT, SegmentResult, Wait, try_of
 
 ORDER = flow(
     value("price", "{total: inputs.total}"), post("charge", "{{ input.total }}"), edges="price>charge"
@@ -44,7 +44,7 @@ def holding():
 
 
 def asked(play, expression, **place):
-    return codec.decode(play.reading.ask(Evaluate("x", expression, **place)).value)
+    return codec.decode(play.reading.ask(EvaluateJob("x", expression, **place)).value)
 
 
 async def test_a_step_is_held_where_its_condition_holds_and_sends_once_when_it_is_let_go(holding):
@@ -62,10 +62,12 @@ async def test_a_step_is_held_where_its_condition_holds_and_sends_once_when_it_i
         ("charge", f"breakpoint {id}"),
     ]
     assert asked(play, "input.total", step="charge") == 1200
-    assert ("charge", ()) not in begun_in(play.witness.timeline("x")), "a fork would not send it again"
+    assert ("charge", ()) not in steps_started_in(play.witness.timeline("x")), (
+        "a fork would not send it again"
+    )
     await play.go_on(key="once")
     assert (play.sent[1:], play.keys[1:], play.x().status) == ([("charge", 1200)], ["x:charge"], "completed")
-    assert try_of(play.tasks[-1].attempt) == 1
+    assert try_number_of(play.tasks[-1].attempt) == 1
     assert [each.type for each in play.events() if each.step == "charge"] == [
         "step_waiting",
         "step_continued",
@@ -183,7 +185,7 @@ async def test_at_level_1_steps_before_it_change_the_shared_state_once(holding):
     await play.go_on()
     await play.run()
     assert play.results()["three"]["value"] == 3
-    assert codec.decode(play.reading.ask(ShowMoment("x")).state)["counter"] == 3
+    assert codec.decode(play.reading.ask(StateAtEventJob("x")).state)["counter"] == 3
 
 
 async def test_a_step_that_waits_itself_is_held_once_and_signals_are_for_its_own_wait(holding):
@@ -197,7 +199,7 @@ async def test_a_step_that_waits_itself_is_held_once_and_signals_are_for_its_own
     assert play.held() == ["go"]
     await play.go_on()
     assert play.view().steps[0].waits_for == "signal go"
-    assert isinstance(await play.go_on(), Refused)
+    assert isinstance(await play.go_on(), CommandRefused)
     play.add("go")
     play.send("go", 7)
     await play.rest()
@@ -269,7 +271,7 @@ async def test_each_step_of_a_task_gets_the_input_that_it_was_given_and_the_writ
     await play.go_on(input="other")
     assert (play.sent, play.keys) == ([("send", "other")], ["x:send:r2"])
     assert {id: play.results()[id] for id in "abc"} == {"a": 1, "b": 40, "c": 40}
-    shown = {id: play.reading.ask(ShowMoment("x", step=id)).step_values for id in ("b", "c", "send")}
+    shown = {id: play.reading.ask(StateAtEventJob("x", step=id)).step_values for id in ("b", "c", "send")}
     assert {id: (codec.decode(each.got[0].value), each.edited) for id, each in shown.items()} == {
         "b": (20, True),
         "c": (40, False),
@@ -285,7 +287,7 @@ async def test_an_edited_input_counts_behind_a_port_and_for_the_dead_letter_that
     await play.begin(total=7)
     await play.go_on(input=3)
     assert asked(play, "input", step="send") == 3
-    play.do(c.RedriveLetters(list(play.state.deadletters.letters)))
+    play.do(c.RedriveDeadLettersCommand(list(play.state.deadletters.letters)))
     await play.rest()
     assert (play.sent, play.x().status) == ([("send", 3)] * 2, "completed")
 
@@ -335,10 +337,10 @@ async def test_no_step_that_leads_to_an_approval_or_past_it_is_steered(holding, 
     await play.begin()
     number = play.state.definitions[play.x().plan].plan.step_ids.index
     with pytest.raises(Conflict, check=transcribed("boss")):
-        check_none_ahead(play.state, play.x(), number("big"))
+        check_no_downstream_approval(play.state, play.x(), number("big"))
     with pytest.raises(Conflict, check=transcribed()):
         check_skip(play.state, play.x(), number("big"), ())
-    check_none_ahead(play.state, play.x(), number("other"))
+    check_no_downstream_approval(play.state, play.x(), number("other"))
     check_skip(play.state, play.x(), number("other"), ())
 
 
@@ -358,9 +360,9 @@ async def test_an_input_reaches_approvals_in_a_child_behind_its_loop_and_behind_
     play.register(ORDER, id="order")
     id = play.add(held, workflow=workflow)
     await play.begin(items=[1])
-    [x] = map(play.x, play.state.breakpoints.holding[TENANT, id])
+    [x] = map(play.x, play.state.breakpoints.paused_attempts[TENANT, id])
     with pytest.raises(Conflict, check=transcribed("boss")):
-        check_none_ahead(play.state, x, play.state.definitions[x.plan].plan.step_ids.index(held))
+        check_no_downstream_approval(play.state, x, play.state.definitions[x.plan].plan.step_ids.index(held))
 
 
 @pytest.mark.parametrize(
@@ -391,7 +393,7 @@ async def test_the_time_limit_stands_still_while_anything_waits_for_a_person(hol
     play.answers = [400]
     play.do(c.Start("x", play.plan(1), "w", 1, None, 0, {}, TENANT, 60.0))
     await play.pass_time(10)
-    play.do(c.RedriveLetters(list(play.state.deadletters.letters)))
+    play.do(c.RedriveDeadLettersCommand(list(play.state.deadletters.letters)))
     await play.pass_time(1000)
     await play.go_on()
     await play.pass_time(49)
@@ -421,7 +423,11 @@ async def test_an_execution_that_is_ended_is_held_no_more(holding, end):
     await play.begin(items=[1, 2])
     await play.go_on(path=(0,), input=5)
     play.do(end)
-    assert (play.state.executions, play.state.breakpoints.holding, play.sent) == ({}, {}, [("ship", 5)])
+    assert (play.state.executions, play.state.breakpoints.paused_attempts, play.sent) == (
+        {},
+        {},
+        [("ship", 5)],
+    )
 
 
 async def test_a_pause_outlasts_the_breakpoint_and_a_retry_is_held_anew(holding):
@@ -470,7 +476,7 @@ async def test_a_migration_to_a_version_that_ends_before_the_held_step_ends_the_
     play.add("charge")
     await play.begin()
     await play.migrate(2)
-    assert (play.x().status, play.sent, play.state.breakpoints.stopped) == ("completed", [], {})
+    assert (play.x().status, play.sent, play.state.breakpoints.paused_counts) == ("completed", [], {})
 
 
 async def test_rounds_stay_held_through_a_migration(holding):

@@ -19,7 +19,7 @@ from tests.process.test_debug import script
 from tests.transcripts import transcribed
 from tests.waiting import eventually
 from thaiyyal import ApiError
-from thaiyyal.breakpoints import Breakpoint
+from thaiyyal.api.debugging.breakpoints import Breakpoint
 from thaiyyal.client import SyncClient, WaitsForAgreement
 
 pytestmark = pytest.mark.timeout(120)

@@ -6,18 +6,18 @@ import os
 import time
 from pathlib import Path
 
-from node.bundles.job import MakeBundle
-from node.coordinator.replay.jobs import Job, Reading
+from node.coordinator.replay.jobs import RecordingJob, RecordingReader
+from node.features.debugging.bundles.format.job import ExportBundleJob
 
 
-class Bulk(Job[int], frozen=True):
+class Bulk(RecordingJob[int], frozen=True):
     """Makes the file `began`, and waits for the file `ends`. Its answer is the id of its process."""
 
-    is_bulk = MakeBundle.is_bulk
+    is_bulk = ExportBundleJob.is_bulk
     began: str
     ends: str
 
-    def answer(self, reading: Reading) -> int:
+    def execute(self, reading: RecordingReader) -> int:
         Path(self.began).touch()
         while not Path(self.ends).exists():
             time.sleep(0.01)

@@ -12,7 +12,7 @@ from urllib.parse import quote, quote_plus
 
 import msgpack
 
-from node.bundles.file import unpacked
+from node.features.debugging.bundles.format.file import unpack_bundle
 
 _SHORTEST = 8  # of what is looked for, in bytes: less is met by chance
 
@@ -44,7 +44,7 @@ class Planted(dict):
         """The places of those that a bundle has: as it is, unzipped, or as it is read."""
         with zipfile.ZipFile(io.BytesIO(file)) as archive:
             contents = [file, *map(archive.read, archive.namelist())]
-        contents.append(msgpack.packb(_plain(unpacked(file))))
+        contents.append(msgpack.packb(_plain(unpack_bundle(file))))
         whole = b"\0".join(contents).replace(b"." * 100, b"")  # what makes values big
         beginnings = {whole[at : at + _SHORTEST] for at in range(len(whole))}
         return {

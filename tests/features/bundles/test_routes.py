@@ -15,11 +15,12 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.bundles.file import unpacked
-from node.bundles.reading import ReadingOfBundle
-from node.coordinator.replay.evaluating import Evaluate
-from node.coordinator.state.journal import Kind
+from node.coordinator.replay.evaluation import EvaluateJob
+from node.coordinator.state.executions.journal import EntryKind
 from node.coordinator.state.state import decode_execution
+from node.features.debugging.bundles.format.file import unpack_bundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.language import codec
 from tests.cluster_process import running_cluster
 from tests.embedded_cluster import embedded_cluster
 from tests.features.bundles.planted import Planted, forms_of
@@ -28,7 +29,6 @@ from tests.transcripts import transcribed
 from tests.unit.bundles.stepping import step_through
 from tests.waiting import eventually
 from thaiyyal import SyncClient
-from workflow import codec
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -150,8 +150,8 @@ def export(who, id, **query):
 
 
 def value_in(file, expression, id=None):
-    bundle = unpacked(file)
-    return codec.decode(Evaluate(id or bundle.id, expression).answer(ReadingOfBundle(bundle)).value)
+    bundle = unpack_bundle(file)
+    return codec.decode(EvaluateJob(id or bundle.id, expression).execute(BundleRecordingReader(bundle)).value)
 
 
 def records_of(admin, action, id):
@@ -271,16 +271,16 @@ def test_none_of_200_planted_texts_and_numbers_is_in_a_bundle_unless_all_values_
         hidden, whole = export(admin, id, logs=1), export(admin, id, values="*", logs=1)
         assert it.found_in(hidden) == set()
         found |= it.found_in(whole)
-        assert step_through(unpacked(hidden), every=17) == step_through(unpacked(whole), every=17)
+        assert step_through(unpack_bundle(hidden), every=17) == step_through(unpack_bundle(whole), every=17)
         waits = [
             {
                 entry.number
                 for entry in decode_execution(each.sources[id].record).journal
-                if entry.kind == Kind.WAITING
+                if entry.kind == EntryKind.WAITING
             }
-            for each in (unpacked(hidden), unpacked(whole))
+            for each in (unpack_bundle(hidden), unpack_bundle(whole))
         ]
-        assert max(waits[0]) < unpacked(hidden).made_at + 2 * 86_400
+        assert max(waits[0]) < unpack_bundle(hidden).made_at + 2 * 86_400
         assert len({due for due in waits[1] if due > max(waits[0])}) == 2
     assert it.keys() - found <= {"once", "key forked", "trace", *cluster.ids}  # not kept, or not always
     assert found & cluster.ids.keys()
@@ -302,7 +302,7 @@ def test_the_search_finds_what_is_planted_in_any_of_its_encodings():
 def test_named_values_are_real_in_the_execution_itself_and_no_others(admin, order):
     with SyncClient(admin.node.address) as client:
         file = client.bundle(order[-12:], values=["node.price", "node.order.rows[1]"], logs=True)
-    bundle = unpacked(file)
+    bundle = unpack_bundle(file)
     [child] = bundle.sources.keys() - {order}
     assert (bundle.id, bundle.values, bundle.logs) == (order, ("node.price", "node.order.rows[1]"), {})
     assert value_in(file, "node.price") == 83_046
@@ -352,13 +352,13 @@ def test_another_tenant_finds_nothing_and_a_child_that_a_rule_hides_is_left_out_
     viewer = with_role(cluster, admin, "viewer")
     with pytest.raises(Refused, match="404"):
         export(admin.but(X_Thaiyyal_Tenant="sealed"), order)
-    [child] = unpacked(export(viewer, order)).sources.keys() - {order}
+    [child] = unpack_bundle(export(viewer, order)).sources.keys() - {order}
     rule = '@id("a") forbid (principal in Role::"viewer", action, resource == Workflow::"fee");'
     admin.send("PUT", "/v1/access/rules", {"text": rule})
     try:
         with pytest.raises(Refused, match="404"):
             export(viewer, child)
-        bundle = unpacked(export(viewer, order, values="*", logs=1))
+        bundle = unpack_bundle(export(viewer, order, values="*", logs=1))
     finally:
         admin.send("PUT", "/v1/access/rules", {"text": ""})
     assert (list(bundle.sources), list(bundle.left_out)) == ([order], [child])
@@ -381,16 +381,16 @@ def test_marked_values_are_masks_for_a_viewer_on_record_for_who_sees_them_and_go
     before = len(records_of(admin, "readData", id))
     for values, found in ("*", {"n"}), ("inputs.email", set()), ("", set()):
         file = export(with_role(cluster, admin, "viewer", f"viewer {len(values)}"), id, values=values)
-        assert (it.found_in(file), unpacked(file).masked) == (found, ("[personal]",))
+        assert (it.found_in(file), unpack_bundle(file).masked) == (found, ("[personal]",))
         assert value_in(file, "inputs.email") == "[personal]"
-        step_through(unpacked(file))
+        step_through(unpack_bundle(file))
     assert len(records_of(admin, "readData", id)) == before
 
     file = export(admin, id, values="*", logs=1)
     assert it.found_in(file) == {"email", "n"}
-    step_through(unpacked(file))
+    step_through(unpack_bundle(file))
     assert [each["about"] for each in records_of(admin, "readData", id)][before:] == ["personal"]
-    assert decode_execution(unpacked(file).sources[id].record).key_rows is None
+    assert decode_execution(unpack_bundle(file).sources[id].record).key_rows is None
 
     admin.post("/v1/data/erasures", subject=it["email"] + "@example.org", why="asked", now=True)
     eventually(lambda: "erased" in str(admin.inputs({"id": id})), what="the erasure")
@@ -408,11 +408,12 @@ def test_every_node_answers_with_a_big_bundle_and_says_the_limit_of_a_bigger_one
     id, noise = run(6 if IS_SOAK else 1)
     for node in cluster.alive():
         file = export(admin.at(node), id, values="*")
-        assert unpacked(file).masked == ()
+        assert unpack_bundle(file).masked == ()
         assert (
-            codec.decode(decode_execution(unpacked(file).sources[id].record).context)["noise"].data == noise
+            codec.decode(decode_execution(unpack_bundle(file).sources[id].record).context)["noise"].data
+            == noise
         )
-    assert ReadingOfBundle(unpacked(file)).timeline(id).exact_until is None
+    assert BundleRecordingReader(unpack_bundle(file)).timeline(id).exact_until is None
     if IS_SOAK:
         with pytest.raises(Refused, match=r"413 .*(bundle_bytes_max|job_s_max)"):
             export(admin, run(33)[0], values="*")
@@ -424,4 +425,4 @@ def test_many_exports_at_once_all_come_and_moments_are_answered_meanwhile(admin,
         files = [pool.submit(export, admin, order, values="*") for _ in range(1000 if IS_SOAK else 36)]
         while not files[-1].done():
             assert admin.get(f"/v1/executions/{order}/at/2")["at"] == 2
-    assert {unpacked(each.result()).id for each in files} == {order}
+    assert {unpack_bundle(each.result()).id for each in files} == {order}

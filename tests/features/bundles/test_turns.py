@@ -8,7 +8,7 @@ import pytest
 
 from node.coordinator.replay.process import limits
 from node.errors import Conflict, Overloaded
-from node.features.bundles.questions import GetBundle
+from node.features.debugging.bundles.queries import GetBundle
 from tests.decisions_rig import ask, deciding
 from tests.features.bundles.jobs import Bulk
 from tests.features.moments.probes import Probe
@@ -28,13 +28,15 @@ async def test_exports_leave_a_process_to_moments_also_when_who_asked_for_one_ha
         monkeypatch.setattr(limits, "job_s_max", 100.0)
         monkeypatch.setattr(limits, "turn_s_max", 100.0)
         monkeypatch.setattr(limits, "waiting_max", 3)
-        first, *others = [asyncio.create_task(replays.ask(Bulk(a, str(began), str(ends)))) for _ in range(4)]
+        first, *others = [
+            asyncio.create_task(replays.run_job(Bulk(a, str(began), str(ends)))) for _ in range(4)
+        ]
         await until(began.exists)
         with pytest.raises(Overloaded, check=transcribed()):
-            await replays.ask(Bulk(a, str(began), str(ends)))
+            await replays.run_job(Bulk(a, str(began), str(ends)))
         first.cancel()
         await asyncio.wait([first])
-        moment = await replays.ask(Probe(b))
+        moment = await replays.run_job(Probe(b))
         assert not any(each.done() for each in others)
         ends.touch()
         assert len({*await asyncio.gather(*others), moment.pid}) == 2
@@ -43,7 +45,7 @@ async def test_exports_leave_a_process_to_moments_also_when_who_asked_for_one_ha
 async def test_below_its_feature_level_nothing_is_exported_and_no_process_starts():
     async with level2(level=16) as bench:
         with pytest.raises(Conflict, match="17"):
-            await GetBundle((await bench.run(SUM)).id, ("*",), False).answer(bench.engine)
+            await GetBundle((await bench.run(SUM)).id, ("*",), False).execute(bench.engine)
         assert bench.engine.replays.figures()["processes"] == 0
 
 

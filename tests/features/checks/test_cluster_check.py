@@ -20,9 +20,9 @@ from tests.cluster_process import Cluster
 from tests.embedded_node import run_cli
 from tests.transcripts import transcribed
 from tests.waiting import eventually
-from thaiyyal.answers import ExecutionFailed
 from thaiyyal.client import SyncClient
 from thaiyyal.errors import ApiError
+from thaiyyal.models import ExecutionFailed
 
 STEP = 'from thaiyyal import step_type\n\n@step_type("{}", effect="read")\ndef step():\n    return 1\n'
 Json = dict[str, Any]

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from node.errors import Conflict, Unavailable
-from node.features.checks.obstacles import Obstacles
-from node.features.checks.questions import Situation, Taker
+from node.features.workflows.validation.obstacles import ObstacleChecker
+from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
 from tests.level2_rig import level2
 from tests.transcripts import transcribed
-from workflow.payload import load
-from workflow.plan import compile_plan
 
 TITLED = {
     "language": 2,
@@ -20,13 +20,15 @@ TITLED = {
 
 
 async def test_a_title_of_an_input_waits_for_the_feature_level() -> None:
-    old = Taker("old", None, {}, None)
-    situation = Situation(
+    old = CandidateWorker("old", None, {}, None)
+    situation = ClusterReadiness(
         takers=[old], means=[], leader=old, level=5, levels={"old": 5, "new": 6},
-        paused_queues=[], secrets={}, sealed_by=[], is_full=False,
+        paused_queues=[], secrets={}, encrypted_by=[], is_full=False,
     )  # fmt: skip
-    said = Obstacles(compile_plan(load(TITLED)), situation, names_nodes=True)
-    assert [(found.path, found.advice) for found in said.found] == [("inputs.n.title", "Upgrade node old.")]
+    said = ObstacleChecker(compile_plan(load(TITLED)), situation, names_nodes=True)
+    assert [(found.path, found.advice) for found in said.obstacles] == [
+        ("inputs.n.title", "Upgrade node old.")
+    ]
     assert [found.code for found in said.unchecked] == ["earlier_release"]
     async with level2(level=5) as it:
         for attempt in (it.start(TITLED), it.register("titled", TITLED)):

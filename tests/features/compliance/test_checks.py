@@ -14,28 +14,28 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.compliance import report_command
+from cli.audit.commands.compliance import report_command
+from node.authorization.evaluator import UNNAMED
 from node.caller import RECOVERY, Caller
-from node.coordinator.run.commands import CreateApiToken, PutSealed, ReportCalls, SetTrust
+from node.coordinator.run.commands import CreateApiToken, PutVaultRow, ReportCalls, SetTrust
 from node.coordinator.settings import Settings
-from node.coordinator.state.api_tokens import ApiToken
-from node.coordinator.state.audit_records import AuditRecord, Reported
-from node.coordinator.state.audit_segments import Segment
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.trust import Ring, Trust
+from node.coordinator.state.audit.audit_records import AuditRecord, ReportedCall
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.coordinator.state.auth.api_tokens import ApiToken
+from node.coordinator.state.cluster.trust import RotationRing, Trust
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Conflict, Overloaded
-from node.features.audit_events.questions import TellChosen
-from node.features.audit_streams.state import PutStream, Spec
-from node.features.compliance import findings, making, of_log, state
-from node.features.compliance.checks import CHECKS
-from node.features.compliance.findings import DAY_MS, NEVER
-from node.features.compliance.grouping import groups_of
-from node.features.compliance.of_state import Survey
-from node.features.compliance.report import Gathered, Period, report_of
-from node.features.compliance.standards import STANDARDS
-from node.features.compliance.tables import tables_of
-from node.features.rules.state import PutRules
-from node.rights.judge import UNNAMED
+from node.features.access.policies.state import PutPolicies
+from node.features.audit.compliance import evidence_collector, findings, log_checks, state
+from node.features.audit.compliance.checks import CHECKS
+from node.features.audit.compliance.csv_report import render_csv_files
+from node.features.audit.compliance.findings import DAY_MS, NEVER
+from node.features.audit.compliance.grouping import groups_of
+from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
+from node.features.audit.compliance.standards import STANDARDS
+from node.features.audit.compliance.state_checks import ClusterStateChecker
+from node.features.audit.events.queries import ReportNodeSettings
+from node.features.audit.streams.state import AuditStreamSpec, PutStream
 from tests.features.erasure.rig import MovedClock
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import running
@@ -62,12 +62,14 @@ def test_every_control_has_a_check_and_the_command_knows_every_standard():
 
 def read(*records, protected=()):
     """(day, action, target, more) each; the period has the days 100 to 199. The records of exceptions, by check."""
-    reading = of_log.Reading(since=100 * DAY_MS, until=200 * DAY_MS, known_from=199 * DAY_MS)
+    reading = log_checks.AuditLogChecker(since=100 * DAY_MS, until=200 * DAY_MS, known_from=199 * DAY_MS)
     for number, (day, action, target, more) in enumerate(records, 1):
         said = {"tenant": "t", "who": "jwt:ann", "how": "jwt"} | more
         record = AuditRecord(number=number, at=int(day * DAY_MS), action=action, target=target, **said)
-        assert "outcome" in more or action in (of_log.DURING if day >= 100 else of_log.BEFORE)
-        (reading.take_refused if "outcome" in more else reading.take)(record)
+        assert "outcome" in more or action in (
+            log_checks.PERIOD_ACTIONS if day >= 100 else log_checks.LOOKBACK_ACTIONS
+        )
+        (reading.consume_refused if "outcome" in more else reading.consume)(record)
     found = reading.finish(list(protected))
     return {check: [case.record for case in each.cases] for check, each in found.items() if each.count}
 
@@ -157,25 +159,29 @@ def test_what_has_failed_before_the_period_and_is_not_back_is_an_exception_of_it
 
 def test_a_missing_review_has_the_same_words_when_records_of_long_before_have_gone():
     def words(known_from):
-        reading = of_log.Reading(since=400 * DAY_MS, until=410 * DAY_MS, known_from=known_from * DAY_MS)
+        reading = log_checks.AuditLogChecker(
+            since=400 * DAY_MS, until=410 * DAY_MS, known_from=known_from * DAY_MS
+        )
         return reading.finish([])["reviews-held"].cases
 
     assert words(45) == words(46) != []
 
 
 def test_the_approval_of_a_call_without_changes_does_not_count_for_a_later_edit():
-    reading = of_log.Reading(since=0, until=DAY_MS, known_from=0)
-    reading.take(AuditRecord(1, 1, "t", "bob", "agree", "rq-1", "continueExecution for workflow w by ann"))
+    reading = log_checks.AuditLogChecker(since=0, until=DAY_MS, known_from=0)
+    reading.consume(AuditRecord(1, 1, "t", "bob", "agree", "rq-1", "continueExecution for workflow w by ann"))
     for number, about in ((2, "step pay"), (3, "step pay with an input")):
-        reading.take(AuditRecord(number, number, "t", "ann", "continueExecution", "x", about, request="rq-1"))
+        reading.consume(
+            AuditRecord(number, number, "t", "ann", "continueExecution", "x", about, request="rq-1")
+        )
     assert [case.record for case in reading.finish([])["edits-agreed"].cases] == [3]
 
 
 def skip_findings(*skips):
     """Return the finding of `skips-agreed` for skips that are given as (who, execution), one each second."""
-    reading = of_log.Reading(since=0, until=DAY_MS, known_from=0)
+    reading = log_checks.AuditLogChecker(since=0, until=DAY_MS, known_from=0)
     for number, (who, target) in enumerate(skips, 1):
-        reading.take(AuditRecord(number, number * 1000, "t", who, "skipStep", target))
+        reading.consume(AuditRecord(number, number * 1000, "t", who, "skipStep", target))
     return reading.finish([])["skips-agreed"]
 
 
@@ -210,12 +216,12 @@ async def skips_on(leader, day, count=1):
     since = (int(leader.cluster_clock.now() * 1000) // DAY_MS + day) * DAY_MS
     leader.clock.ahead_s += since / 1000 + 3600 - leader.cluster_clock.now()
     ann = Caller("jwt:ann", "t", "admin", "jwt")
-    await leader.propose(ReportCalls("n1", [Reported(ann, "skipStep", "x", "done")] * count), caller=ann)
-    return Period(None, since, since + DAY_MS)
+    await leader.propose(ReportCalls("n1", [ReportedCall(ann, "skipStep", "x", "done")] * count), caller=ann)
+    return ReportPeriod(None, since, since + DAY_MS)
 
 
 async def gathered(leader, period):
-    while not isinstance(found := await making.gather(leader, period), Gathered):
+    while not isinstance(found := await evidence_collector.collect_evidence(leader, period), ReportEvidence):
         pass
     return found
 
@@ -223,13 +229,13 @@ async def gathered(leader, period):
 async def test_a_long_report_goes_on_from_request_to_request_and_counts_what_it_does_not_name(
     leader, monkeypatch
 ):
-    monkeypatch.setattr(making, "WORK_S", 0.0)
+    monkeypatch.setattr(evidence_collector, "WORK_S", 0.0)
     period = await skips_on(leader, 1, 6000)
-    progress = [await making.gather(leader, period) for _ in range(2)]
+    progress = [await evidence_collector.collect_evidence(leader, period) for _ in range(2)]
     assert 0 < progress[0] < progress[1] < 1
     one, other = await asyncio.gather(gathered(leader, period), gathered(leader, period))
     assert one.findings["skips-agreed"].count == other.findings["skips-agreed"].count == 6000
-    tables = tables_of(report_of("soc2", "c", period, one))
+    tables = render_csv_files(build_report("soc2", "c", period, one))
     lines = tables["exceptions.csv"].splitlines()
     [skips] = [row for row in csv.DictReader(lines) if row["what"].startswith("skipped")]
     assert (skips["count"], len(skips["records"].split())) == ("6000", findings.exceptions_max)
@@ -238,14 +244,14 @@ async def test_a_long_report_goes_on_from_request_to_request_and_counts_what_it_
 
 async def soc2_checks(leader, period):
     return {
-        check.id: check for check in report_of("soc2", "c", period, await gathered(leader, period)).checks
+        check.id: check for check in build_report("soc2", "c", period, await gathered(leader, period)).checks
     }
 
 
 async def test_a_check_holds_only_if_it_examined_something(leader):
     await skips_on(leader, 1)
     ann = Caller("jwt:ann", "t", "admin", "jwt")
-    await leader.propose(ReportCalls("n1", [Reported(ann, "getBackup", "", "done")]), caller=ann)
+    await leader.propose(ReportCalls("n1", [ReportedCall(ann, "getBackup", "", "done")]), caller=ann)
     checks = await soc2_checks(leader, await skips_on(leader, 1))
     assert all(check.looked_at for check in checks.values() if check.result == "holds")
     holding = ("login-needed", "log-whole", "backups-taken")
@@ -264,32 +270,35 @@ async def test_the_first_start_of_a_node_is_no_exception_but_a_later_change_is(l
     day = await skips_on(leader, 1)
     [node] = leader.state.membership.members
     settings = {f"setting.number_{number}": "=true" for number in range(30)}  # They fill several records.
-    await TellChosen(node, settings).answer(leader, in_doubt=False)
+    await ReportNodeSettings(node, settings).execute(leader, in_doubt=False)
     assert (await soc2_checks(leader, day))["settings-same"].result == "nothing_to_test"
-    await TellChosen(node, settings | {"slots": "=4"}).answer(leader, in_doubt=False)
+    await ReportNodeSettings(node, settings | {"slots": "=4"}).execute(leader, in_doubt=False)
     assert (await soc2_checks(leader, day))["settings-same"].exceptions_count == 1
 
 
 async def test_periods_that_are_made_at_once_are_bounded(leader, monkeypatch):
-    monkeypatch.setattr(making, "WORK_S", 0.0)
+    monkeypatch.setattr(evidence_collector, "WORK_S", 0.0)
     day = await skips_on(leader, 1)
-    periods = [Period("t", day.since - more * DAY_MS, day.until) for more in range(making.under_way_max + 1)]
+    periods = [
+        ReportPeriod("t", day.since - more * DAY_MS, day.until)
+        for more in range(evidence_collector.under_way_max + 1)
+    ]
     for period in periods[:-1]:
-        await making.gather(leader, period)
+        await evidence_collector.collect_evidence(leader, period)
     with pytest.raises(Overloaded):
-        await making.gather(leader, periods[-1])
+        await evidence_collector.collect_evidence(leader, periods[-1])
     await gathered(leader, day)
     await gathered(leader, periods[0])
     await gathered(leader, periods[-1])
 
 
 async def test_the_state_is_kept_for_so_many_days_and_a_report_says_when_it_is_not(leader, monkeypatch):
-    monkeypatch.setattr(state, "looks_max", 2)
+    monkeypatch.setattr(state, "evidence_rows_max", 2)
     days = [await skips_on(leader, 1) for _ in range(6)]
-    assert [(await gathered(leader, day)).is_kept for day in days[:3]] == [True] * 3
-    assert len(state.LOOKS.of(leader.state)) == 2
+    assert [(await gathered(leader, day)).is_stored for day in days[:3]] == [True] * 3
+    assert len(state.STATE_EVIDENCE.of(leader.state)) == 2
     monkeypatch.setattr(state, "all_bytes_max", 10)
-    assert [(await gathered(leader, day)).is_kept for day in days[:4]] == [False, True, True, False]
+    assert [(await gathered(leader, day)).is_stored for day in days[:4]] == [False, True, True, False]
 
 
 async def test_records_that_are_gone_are_the_first_line_and_an_exception(leader, monkeypatch):
@@ -298,7 +307,7 @@ async def test_records_that_are_gone_are_the_first_line_and_an_exception(leader,
     async def gone():
         return [(1, 5), (13, 20)]
 
-    monkeypatch.setattr(leader.audit_log, "gone", gone)
+    monkeypatch.setattr(leader.audit_log, "deleted_ranges", gone)
     lacking, behind, whole = [await gathered(leader, day) for day in days[1:4]]
     assert lacking.coverage.text == transcribed("13", "20")
     assert lacking.findings["log-whole"].count == 1
@@ -312,8 +321,8 @@ async def test_records_that_are_gone_shortly_before_the_period_are_a_note(leader
     async def gone():
         return [(3, 8)]
 
-    monkeypatch.setattr(leader.audit_log, "gone", gone)
-    near, far = [report_of("soc2", "c", day, await gathered(leader, day)) for day in days[2:]]
+    monkeypatch.setattr(leader.audit_log, "deleted_ranges", gone)
+    near, far = [build_report("soc2", "c", day, await gathered(leader, day)) for day in days[2:]]
     assert near.coverage.is_whole
     assert (near.notes[-1], len(near.notes)) == (transcribed(), len(far.notes) + 1)
 
@@ -323,10 +332,10 @@ async def test_the_days_that_a_restore_has_lost_are_not_covered(leader, tenant):
     days = [await skips_on(leader, 1) for _ in range(3)]
     leader.clock.ahead_s += 3 * 86_400
     user = Caller("local:ann", "", "", "local")
-    await leader.propose(ReportCalls("", [Reported(user, "restoreCluster", "c", "done")]), caller=user)
+    await leader.propose(ReportCalls("", [ReportedCall(user, "restoreCluster", "c", "done")]), caller=user)
     await skips_on(leader, 2)
     found = [
-        await gathered(leader, Period(tenant, since, since + DAY_MS))
+        await gathered(leader, ReportPeriod(tenant, since, since + DAY_MS))
         for since in range(days[1].since, days[1].since + 6 * DAY_MS, DAY_MS)
     ]
     assert [each.coverage.is_whole for each in found] == [True, False, False, False, False, True]
@@ -336,19 +345,19 @@ async def test_the_days_that_a_restore_has_lost_are_not_covered(leader, tenant):
 
 async def test_what_was_set_right_after_the_period_does_not_hold_in_it(leader):
     ann = Caller("jwt:ann", "t", "admin", "jwt")
-    await leader.propose(PutSealed("t", "secret", "old", bytes(44)), caller=ann)
+    await leader.propose(PutVaultRow("t", "secret", "old", bytes(44)), caller=ann)
     day = await skips_on(leader, 380)
     leader.clock.ahead_s += 2 * 86_400
     rule = 'permit (principal, action == Action::"secret", resource == Secret::"old");'
     for command in (
-        PutSealed("t", "secret", "old", bytes(45)),
-        PutRules("t", rule, 0, "jwt:ann"),
-        PutStream("t", "siem", Spec(to="https://siem.example"), "https://siem.example"),
+        PutVaultRow("t", "secret", "old", bytes(45)),
+        PutPolicies("t", rule, 0, "jwt:ann"),
+        PutStream("t", "siem", AuditStreamSpec(to="https://siem.example"), "https://siem.example"),
     ):
         await leader.propose(command, caller=ann)
     checks = ("secrets-replaced", "steps-secrets", "log-streamed")
     for period, count in ((day, 1), (await skips_on(leader, 1), 0)):
-        found = (await gathered(leader, period)).look.findings
+        found = (await gathered(leader, period)).state_evidence.findings
         assert [found[check].count for check in checks] == [count] * 3
 
 
@@ -375,9 +384,13 @@ async def test_segments_without_an_archive_or_a_stamp_in_time_are_named_by_their
     for number, (day, archive, stamped) in enumerate(ends, 1):
         until, records = int(day * DAY_MS), (10 * number - 9, 10 * number)
         segments.put(
-            Segment(number, *records, until, until, b"", b"", archive=archive, stamped=int(stamped * DAY_MS))
+            AuditSegment(
+                number, *records, until, until, b"", b"", archive=archive, stamped=int(stamped * DAY_MS)
+            )
         )
-    survey = Survey(leader, None, at, of_log.Reading(since=0, until=at, known_from=0))
+    survey = ClusterStateChecker(
+        leader, None, at, log_checks.AuditLogChecker(since=0, until=at, known_from=0)
+    )
     await survey.run()
     assert [case.what[:16] for case in survey.found["log-archived"].cases] == ["records 21 to 40"]
     assert [case.what[:16] for case in survey.found["log-stamped"].cases] == ["records 31 to 40"]
@@ -385,11 +398,11 @@ async def test_segments_without_an_archive_or_a_stamp_in_time_are_named_by_their
 
 async def test_the_state_shows_an_earlier_master_key_and_a_ca_that_is_to_be_replaced(leader):
     for name, master in (("left", b"old!"), ("moved", b"new!")):
-        await leader.propose(PutSealed("t", "secret", name, master + bytes(40)))
+        await leader.propose(PutVaultRow("t", "secret", name, master + bytes(40)))
         leader.clock.ahead_s += 10
-    await leader.propose(SetTrust(Trust(1, authority=Ring(again=True))))
+    await leader.propose(SetTrust(Trust(1, authority=RotationRing(again=True))))
     day = await skips_on(leader, 1)
-    found = (await gathered(leader, day)).look.findings
+    found = (await gathered(leader, day)).state_evidence.findings
     assert [case.what for case in found["one-master-key"].cases] == [transcribed("left", "6f6c6421")]
     assert [case.what for case in found["trust-replaced"].cases] == [transcribed()]
 

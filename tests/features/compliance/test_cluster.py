@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from node.features.audit.verify import read_authorities
-from node.features.compliance.folder import verified
+from node.features.audit.compliance.signed_files import verify_report_folder
+from node.features.audit.log.verification.export_verifier import read_authorities
 from tests.cluster_process import running_cluster
 from tests.transcripts import transcribed
 from thaiyyal.errors import ApiError
@@ -38,7 +38,7 @@ def test_a_worker_answers_and_another_leader_makes_the_same_report(tmp_path):
             assert client.compliance.report("soc2", *period) == before
             for name, text in client.compliance.files("soc2", *period).items():
                 (tmp_path / name).write_bytes(text.encode())
-        head, report, _ = verified(
+        head, report, _ = verify_report_folder(
             tmp_path, read_authorities((worker.data_dir / "security/ca.crt").read_bytes())
         )
     assert head.cluster == report.cluster

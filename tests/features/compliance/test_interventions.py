@@ -10,12 +10,12 @@ from typing import NamedTuple
 import aiohttp
 import pytest
 
-from node.coordinator.state.audit_records import record_of
-from node.coordinator.state.levels import LEVEL_0_23
-from node.features.compliance.folder import files_of
-from node.features.compliance.making import gather
-from node.features.compliance.report import Gathered, Period, report_of
-from node.features.graphql.background import Resolvers
+from node.coordinator.state.audit.audit_records import record_of
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.features.audit.compliance.evidence_collector import collect_evidence
+from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
+from node.features.audit.compliance.signed_files import render_report_files
+from node.features.graphql.background import GraphqlResolverService
 from tests.decisions_rig import ask, deciding, token
 from tests.marked import flow, step
 from tests.waiting import until
@@ -133,10 +133,10 @@ class Shop:
     async def report(self):
         today = datetime.now(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
         days = (int((today + timedelta(days=days)).timestamp()) * 1000 for days in (-1, 2))
-        period = Period("default", *days)
-        while not isinstance(gathered := await gather(self.leader, period), Gathered):
+        period = ReportPeriod("default", *days)
+        while not isinstance(gathered := await collect_evidence(self.leader, period), ReportEvidence):
             pass
-        return report_of("soc2", "c", period, gathered)
+        return build_report("soc2", "c", period, gathered)
 
 
 async def furnished(node):
@@ -149,7 +149,7 @@ async def furnished(node):
 
 @pytest.fixture
 async def shop(tmp_path):
-    graphql = Resolvers("c")  # Its process starts only with the first GraphQL request.
+    graphql = GraphqlResolverService("c")  # Its process starts only with the first GraphQL request.
     async with deciding(tmp_path, graphql=graphql) as node:
         yield await furnished(node)
         await graphql.close()
@@ -174,7 +174,7 @@ async def test_every_intervention_without_a_second_person_is_an_exception_in_eve
             assert (await shop.leader.execution(listed.execution)).id != name
         else:
             assert listed.execution == (None if name in ("batch of 2", "waits") else name)
-    files = files_of(report)
+    files = render_report_files(report)
     for file in ("index.html", "interventions.csv", "exceptions.csv", "oscal.json", "report.json"):
         assert all(name in files[file] for _, name in expected), file
         assert "999999" not in files[file]
@@ -191,7 +191,7 @@ async def test_one_rule_requires_a_second_person_for_every_intervention(shop, in
         kinds.append(each.kind)
     report = await shop.report()
     assert results(report) == {"skips-agreed": ("holds", 4, 0), "edits-agreed": ("holds", 6, 0)}
-    rows = csv.DictReader(io.StringIO(files_of(report)["interventions.csv"]))
+    rows = csv.DictReader(io.StringIO(render_report_files(report)["interventions.csv"]))
     assert [(row["kind"], row["approved_by"]) for row in rows] == [(kind, "jwt:fay") for kind in kinds]
 
 

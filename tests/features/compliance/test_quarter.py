@@ -19,10 +19,10 @@ import jsonschema
 import msgspec
 import pytest
 
-from node.features.compliance.checks import CHECKS
-from node.features.compliance.processing import readers_of
-from node.features.compliance.report import Report
-from node.features.compliance.standards import STANDARDS
+from node.features.audit.compliance.checks import CHECKS
+from node.features.audit.compliance.processing_record import describe_readers
+from node.features.audit.compliance.report import ComplianceReport
+from node.features.audit.compliance.standards import STANDARDS
 from tests.features.compliance.quarter import DAYS, HOSTILE, plain
 from tests.marked import Refused
 from tests.transcripts import transcribed
@@ -156,7 +156,7 @@ def test_who_may_see_a_class_is_not_said_by_rules_about_other_tenants_or_things(
             ("classes", "resource is Class"),
         )
     ]
-    found = readers_of(("\n".join(rules),), "shop", "payment")
+    found = describe_readers(("\n".join(rules),), "shop", "payment")
     assert found == ["role admin", "group ours (rule ours)", "group classes (rule classes)"]
 
 
@@ -203,7 +203,7 @@ def test_a_report_of_release_0_22_can_still_be_read_for_verification(quarter):
         del report[name]
     for check in report["checks"]:
         del check["exception_groups"]
-    assert msgspec.convert(report, Report).author == ""
+    assert msgspec.convert(report, ComplianceReport).author == ""
 
 
 def test_verify_finds_a_changed_a_missing_and_a_foreign_file(quarter, write, command, tmp_path):
@@ -334,7 +334,7 @@ def test_on_a_terminal_a_review_asks_for_each_and_once_more_before_it_takes(quar
     made = sorted(f"token:{quarter.token(lab, name, 9)['id']}" for name in "ab")
     ids = [each["id"] for each in lab.get("/v1/access/review")["entries"] if not each["is_own"]]
     keys = [{made[0]: "k", made[1]: "t"}.get(id, "s") for id in ids]
-    monkeypatch.setattr("cli.access_review._has_terminal", lambda: True)
+    monkeypatch.setattr("cli.access.reviews._has_terminal", lambda: True)
     for sure, taken in (("n", "0"), ("y", "1")):
         monkeypatch.setattr("sys.stdin", io.StringIO("\n".join([*keys, sure, ""])))
         said = review("")

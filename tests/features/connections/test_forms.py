@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 from node.errors import RequestInvalid
-from node.features.connections import of_http
-from node.features.connections.forms import connection_bytes_max, filled
-from node.features.connections.reaching import Reaching, allowance
-from node.worker.hosts.terms import HostFailed, Opened
+from node.features.integrations.connections import http_type
+from node.features.integrations.connections.egress import ConnectionEgressPolicy, normalize_allowlist_entry
+from node.features.integrations.connections.validation import connection_bytes_max, merge_fields
+from node.language.steps.base import Settings
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
 from tests.transcripts import transcribed
-from workflow.steps.base import Settings
 
 TEXT, SECRET = {"type": "string"}, {"type": "string", "x-secret": True}
 SCHEMA = {
@@ -29,14 +29,14 @@ SCHEMA = {
     "required": ["host", "password"],
     "additionalProperties": False,
 }
-KNOWN = filled(
+KNOWN = merge_fields(
     "db", SCHEMA, {"host": "db.test", "user": "etl", "password": "hush-hush"}, None, "1"
 ).connection
 
 
 def refused(given, known=KNOWN, type="db", schema=SCHEMA):
     with pytest.raises(RequestInvalid) as caught:
-        filled(type, schema, given, known, "2")
+        merge_fields(type, schema, given, known, "2")
     assert "hush" not in f"{caught.value} {caught.value.problems}"
     return {each.path.removeprefix("fields."): each.message for each in caught.value.problems}
 
@@ -45,7 +45,7 @@ def refused(given, known=KNOWN, type="db", schema=SCHEMA):
     "given", [{"user": None}, {"timeout_s": 3}, {"port": 5432}, {"host": "db.test"}, {"token": "hush-too"}]
 )
 def test_a_change_that_leads_nowhere_else_keeps_the_other_fields(given):
-    made = filled("db", SCHEMA, given, KNOWN, "2").connection
+    made = merge_fields("db", SCHEMA, given, KNOWN, "2").connection
     assert made.fields["host"] == "db.test"
     assert "password" in made.secrets
     assert "hush" not in made.written
@@ -65,7 +65,8 @@ def test_a_change_that_leads_nowhere_else_keeps_the_other_fields(given):
 def test_a_kept_secret_does_not_follow_a_change_of_where_it_leads(given):
     assert refused(given)["password"] == transcribed()
     assert (
-        "hush" not in filled("db", SCHEMA, given | {"password": "hush-hush"}, KNOWN, "2").connection.written
+        "hush"
+        not in merge_fields("db", SCHEMA, given | {"password": "hush-hush"}, KNOWN, "2").connection.written
     )
 
 
@@ -114,7 +115,7 @@ def test_a_fault_is_told_at_its_field_without_a_secret(given, field, said):
     ],
 )
 def test_what_no_request_can_be_made_of_is_refused(given):
-    found = refused({"base_url": "https://x.test/v1"} | given, None, "http", of_http.DESCRIBED.schema)
+    found = refused({"base_url": "https://x.test/v1"} | given, None, "http", http_type.DESCRIPTION.schema)
     assert list(found) == list(given)[:1]
 
 
@@ -124,7 +125,7 @@ NAMES = {
     "both.test": ["203.0.113.7", "10.0.0.5"],
     "link.test": ["fe80::1"],
 }
-SHOP = Opened(
+SHOP = DecryptedConnection(
     "acme", "shop", "db", {"brokers": "far.test:1,DB.test:5432"}, allowed=("db.test:5432", "link.test:1")
 )
 
@@ -136,7 +137,7 @@ async def lookup(host, port):
 
 
 async def test_an_allowance_opens_one_private_host_at_one_port():
-    reaching = Reaching(Settings(), (), lookup)
+    reaching = ConnectionEgressPolicy(Settings(), (), lookup)
     assert await reaching.addresses(SHOP, "DB.test.", 5432) == ["10.0.0.5"]
     assert await reaching.addresses(SHOP, "far.test", 1)
     for host, port, said, field in (
@@ -155,14 +156,19 @@ async def test_an_allowance_opens_one_private_host_at_one_port():
             await reaching.addresses(SHOP, host, port)
         assert caught.value.field == field
     with pytest.raises(HostFailed, match="allowlist"):
-        await Reaching(Settings(allowed_domains=("far.test",)), (), lookup).addresses(SHOP, "db.test", 5432)
+        await ConnectionEgressPolicy(Settings(allowed_domains=("far.test",)), (), lookup).addresses(
+            SHOP, "db.test", 5432
+        )
 
 
 def test_an_allowed_folder_opens_neither_the_nodes_files_nor_where_links_lead(tmp_path):
     (tmp_path / "a/node").mkdir(parents=True)
     (tmp_path / "a/out").symlink_to(tmp_path / "b")
     (tmp_path / "a/in").symlink_to(tmp_path / "a/node")
-    reaching, stock = Reaching(Settings(), [f"{tmp_path}/a/node"]), replace(SHOP, allowed=(f"{tmp_path}/a",))
+    reaching, stock = (
+        ConnectionEgressPolicy(Settings(), [f"{tmp_path}/a/node"]),
+        replace(SHOP, allowed=(f"{tmp_path}/a",)),
+    )
     assert reaching.path(stock, f"{tmp_path}/a/./x.db") == f"{tmp_path}/a/x.db"
     for path, said in (
         ("a/node/live.db", transcribed()),
@@ -176,7 +182,10 @@ def test_an_allowed_folder_opens_neither_the_nodes_files_nor_where_links_lead(tm
 
 
 def test_an_allowance_has_one_spelling():
-    assert [allowance(each) for each in ("DB.test.:1", "/data//a/")] == ["db.test:1", "/data/a"]
+    assert [normalize_allowlist_entry(each) for each in ("DB.test.:1", "/data//a/")] == [
+        "db.test:1",
+        "/data/a",
+    ]
     for text in ("db.test", "*.test:1", "data/a", "/", "/data/../etc", "[fe80::1]:1", "http://db.test:1"):
         with pytest.raises(ValueError, match=r"\w"):
-            allowance(text)
+            normalize_allowlist_entry(text)

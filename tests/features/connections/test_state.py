@@ -6,16 +6,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.coordinator.state.connections import Connection
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.vault import Vault, VaultLimits
-from node.features.connections import state
+from node.coordinator.state.resources.connections import StoredConnection
+from node.coordinator.state.resources.vault import VaultLimits, VaultTable
+from node.features.integrations.connections import state
 from tests.transcripts import transcribed
 
 
 @pytest.fixture
 def vault():
-    made = Vault()
+    made = VaultTable()
     yield made
     made.check_invariants()
 
@@ -26,7 +26,8 @@ def apply(vault, command):
 
 def put(vault, name="a", stamp="1", instead_of="", credentials=b"sealed"):
     apply(
-        vault, state.PutConnection("t", name, Connection("db", "{}", (), (), stamp), credentials, instead_of)
+        vault,
+        state.PutConnection("t", name, StoredConnection("db", "{}", (), (), stamp), credentials, instead_of),
     )
 
 

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 from yarl import URL
 
-from node.coordinator.engine import Freshness
+from node.coordinator.engine import ReplicaFreshness
 from node.features.console.files import STATIC, read_files
 from node.features.console.sources import RECORD, WEB, sources_hash
 from tests.api_server import Served
@@ -122,11 +122,11 @@ async def test_only_files_of_the_build_can_be_named(served: Served, name: str) -
 
 
 async def test_the_page_is_told_when_the_state_has_changed(served: Served) -> None:
-    served.engine.freshness = Mock(return_value=Freshness(applied_index=7, age_s=0.0))
+    served.engine.freshness = Mock(return_value=ReplicaFreshness(applied_index=7, age_s=0.0))
     async with served.http.get("/v1/changes") as answer:
         assert (await answer.content.readline()).startswith(b"retry:")
         await until(lambda: served.engine.freshness.call_count > 1)
-        served.engine.freshness.return_value = Freshness(applied_index=9, age_s=0.0)
+        served.engine.freshness.return_value = ReplicaFreshness(applied_index=9, age_s=0.0)
         await answer.content.readuntil(b"data: ")
         assert await answer.content.readline() == b'{"applied_index":9}\n'
 

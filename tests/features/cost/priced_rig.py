@@ -4,16 +4,16 @@ import json
 
 import msgspec
 
-from node.coordinator.state.usage import UsageRow
-from node.features.cost.prices.reading import PricesBody, read_prices
-from node.features.cost.pricing import portions, whole
+from node.coordinator.state.cost.usage import UsageRow
+from node.features.cost.prices.parser import PricesBody, parse_prices
+from node.features.cost.pricing import merge_bills, price_usage
 
 DAY = 20_800  # 2026-12-13
 HOUR = 3600.0
 
 
 def prices(*nodes, meters=(), currency="EUR"):
-    return read_prices(msgspec.convert({"currency": currency, "nodes": nodes, "meters": meters}, PricesBody))
+    return parse_prices(msgspec.convert({"currency": currency, "nodes": nodes, "meters": meters}, PricesBody))
 
 
 def up(hours=1, *, day=DAY, labels=None, **has):
@@ -32,4 +32,4 @@ def used(workflow, *, day=DAY, tenant="shop", kind="", lost=None, meters=None, *
 
 
 def bill_of(price_list, usage, nodes, days=range(DAY - 30, DAY + 30)):
-    return whole(portions(price_list, usage, nodes, days))
+    return merge_bills(price_usage(price_list, usage, nodes, days))

@@ -12,15 +12,15 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.coordinator.state.access import QUOTA_ADMITS, QUOTA_RUNS, Quota
+from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
 from node.errors import Conflict, Unavailable
-from node.features.access.leader import Admitting
+from node.features.access.tokens.leader import AccessRegistry
+from node.language.policies.resources import GIB
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.level2_rig import level2
 from tests.transcripts import transcribed
 from tests.waiting import until
-from thaiyyal.answers import ExecutionFailed
-from workflow.resources import GIB
+from thaiyyal.models import ExecutionFailed
 
 HUGE = {
     "language": 2,
@@ -106,10 +106,10 @@ def test_a_client_that_does_not_know_the_new_limits_leaves_them_alone(node: Embe
     assert quota_after(node, "a", {"tasks_queued_max": 5}) == {"tasks_queued_max": 5}
     assert quota_after(node, "a", runs) == {"tasks_queued_max": 5, **runs}
     assert quota_after(node, "a", {"executions_live_max": 7}) == {"executions_live_max": 7, **runs}
-    assert quota_after(node, "a", dict.fromkeys(QUOTA_ADMITS)) == runs
+    assert quota_after(node, "a", dict.fromkeys(QUOTA_ADMISSION_FIELDS)) == runs
     assert quota_after(node, "a", {}) == runs
     assert quota_after(node, "a", {"share": None}) == {"millicpu_max": 4000, "memory_bytes_max": GIB}
-    assert quota_after(node, "a", dict.fromkeys(QUOTA_RUNS)) == {}
+    assert quota_after(node, "a", dict.fromkeys(QUOTA_SCHEDULING_FIELDS)) == {}
 
 
 @pytest.mark.parametrize(
@@ -144,9 +144,9 @@ def test_the_command_sets_shows_and_takes_away(node: EmbeddedNode) -> None:
 
 async def test_below_feature_level_14_only_the_earlier_limits_are_set() -> None:
     async with level2(level=13) as it:
-        admitting = Admitting(it.engine)
-        for quota, keep in ((Quota(share=2.0), ()), (Quota(), QUOTA_ADMITS)):
+        admitting = AccessRegistry(it.engine)
+        for quota, keep in ((Quota(share=2.0), ()), (Quota(), QUOTA_ADMISSION_FIELDS)):
             with pytest.raises((Conflict, Unavailable), check=transcribed(14)):
                 await admitting.set_quota("a", quota, keep)
-        assert await admitting.set_quota("a", Quota(5), QUOTA_RUNS) is None
+        assert await admitting.set_quota("a", Quota(5), QUOTA_SCHEDULING_FIELDS) is None
         assert dict(it.engine.state.access.quotas) == {"a": Quota(5)}

@@ -7,27 +7,33 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.views import nobody_runs, status_of
+from node.coordinator.leader.reads.views import nobody_runs, status_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.run.operations import forked
-from node.coordinator.state.budgets import Notice, Terms
-from node.coordinator.state.effects import Accepted, Refused
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.cost.budgets import BudgetNotice, BudgetTerms
+from node.coordinator.state.effects import CommandRefused, StartAccepted
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import COST_LEVEL
 from node.coordinator.state.state import Gate, encode_execution
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features.cost.budgets import state as budgets
-from node.features.cost.budgets.state import DeleteBudget, JudgeBudgets, LetGoHeld, PutBudget, Verdict
+from node.features.cost.budgets.state import (
+    BudgetVerdict,
+    DeleteBudget,
+    PutBudget,
+    RecordBudgetVerdicts,
+    ReleaseBlockedExecutions,
+)
+from node.language import codec
+from node.language.messages import RateLimit
 from tests.features.migrations.play import ALONE, Play, value
 from tests.features.migrations.test_rule import chain as in_a_row
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, start, waits
 from tests.unit.coordinator.test_gate import begin, begun, limited
 from tests.unit.coordinator.test_revival import fork, revive
-from workflow import codec
-from workflow.messages import RateLimit
 
 KEY = "default", "", "day"
 MIDNIGHT = 86_400.0
@@ -42,16 +48,22 @@ def machine(*plans) -> Machine:
 
 def put(m, key=KEY, amount="1", **terms):
     known = m.state.budgets.get(key)
-    return m.do(PutBudget(key, Terms(amount, **terms), known.revision if known else 0, "ann")).answers[0]
+    return m.do(PutBudget(key, BudgetTerms(amount, **terms), known.revision if known else 0, "ann")).answers[
+        0
+    ]
 
 
 def judge(m, status, key=KEY, threshold=1):
     notice = (
         None
         if status == "free"
-        else Notice(f"n{len(m.log)}", status, threshold, m.now, "1", "EUR", Terms("1"))
+        else BudgetNotice(f"n{len(m.log)}", status, threshold, m.now, "1", "EUR", BudgetTerms("1"))
     )
-    m.do(JudgeBudgets(m.state.now, [Verdict(key, m.state.budgets[key].revision, status, MIDNIGHT, notice)]))
+    m.do(
+        RecordBudgetVerdicts(
+            m.state.now, [BudgetVerdict(key, m.state.budgets[key].revision, status, MIDNIGHT, notice)]
+        )
+    )
 
 
 def use_up(m, key=KEY, **terms):
@@ -60,7 +72,7 @@ def use_up(m, key=KEY, **terms):
 
 
 def let_go(m) -> int:
-    return m.do(LetGoHeld(list(m.state.executions))).answers[0]
+    return m.do(ReleaseBlockedExecutions(list(m.state.executions))).answers[0]
 
 
 def test_new_executions_are_held_while_those_under_way_end_and_go_on_when_it_is_free():
@@ -110,8 +122,8 @@ def test_an_execution_under_two_budgets_waits_for_both():
 def test_a_new_period_is_free_without_a_verdict():
     m = machine()
     use_up(m, then="refuse")
-    assert isinstance(m.do(start(PLAN), after=MIDNIGHT - m.now - 1).answers[0], Refused)
-    assert isinstance(m.do(start(PLAN), after=1).answers[0], Accepted)
+    assert isinstance(m.do(start(PLAN), after=MIDNIGHT - m.now - 1).answers[0], CommandRefused)
+    assert isinstance(m.do(start(PLAN), after=1).answers[0], StartAccepted)
     assert begun(m) == ["x"]
 
 
@@ -119,7 +131,7 @@ def test_a_refusal_names_the_limit_and_keeps_no_key_and_a_repetition_gets_its_fi
     m = machine()
     first = m.start(PLAN, "1", key="k", digest=b"d")
     use_up(m, then="refuse")
-    assert m.do(start(PLAN, "2", key="k", digest=b"d")).answers == [Accepted("1", first, True)]
+    assert m.do(start(PLAN, "2", key="k", digest=b"d")).answers == [StartAccepted("1", first, True)]
     [refused] = m.do(start(PLAN, "3", key="new")).answers
     assert (refused.code, refused.limit, refused.retry_after_s) == ("overloaded", "budget", 3600.0)
     assert refused.message == transcribed("--day AMOUNT")
@@ -202,7 +214,7 @@ def test_what_its_rate_has_no_room_for_stays_held_and_does_not_fail():
     judge(m, "free")
     let_go(m)
     assert [x.gate for x in m.state.executions.values()] == [Gate.OPEN, Gate.RATE, Gate.RATE, Gate.BUDGET]
-    assert m.do(LetGoHeld(["4"]), after=10).answers == [1]
+    assert m.do(ReleaseBlockedExecutions(["4"]), after=10).answers == [1]
     assert not m.finished
 
 
@@ -215,14 +227,16 @@ async def test_held_executions_and_forks_migrate_and_run_the_new_version():
     use_up(play.machine)
     play.start("x")
     origin = play.x("origin")
-    made = forked(origin, play.state.definitions[origin.plan].program, "b", id="y", inputs=None, results={})
+    made = build_fork(
+        origin, play.state.definitions[origin.plan].program, "b", id="y", inputs=None, results={}
+    )
     play.do(c.Fork("y", encode_execution(made), "b", "default", "ann", ""))
     for id in "xy":
         await play.migrate(id=id)
     await play.run()
     assert [(play.x(id).gate, play.x(id).workflow_version) for id in "xy"] == [(Gate.BUDGET, 2)] * 2
     judge(play.machine, "free")
-    play.do(LetGoHeld(["x", "y"]))
+    play.do(ReleaseBlockedExecutions(["x", "y"]))
     await play.run()
     assert play.results("x") == play.results("y") == {"a": 1, "b": 3, "c": 4}
     assert sorted(step for id, step, _ in play.ran if id == "y") == ["b", "c"]
@@ -240,7 +254,7 @@ def test_budgets_and_what_they_hold_are_known_after_a_restart(tmp_path: Path):
     m.state = store.load()[0]
     store.close()
     check_invariants(m.state)
-    assert (m.state.budgets, m.state.budgets.held, let_go(m)) == (before, before.held, 0)
+    assert (m.state.budgets, m.state.budgets.waiting, let_go(m)) == (before, before.waiting, 0)
     judge(m, "free")
     assert let_go(m) == 2
 
@@ -248,35 +262,35 @@ def test_budgets_and_what_they_hold_are_known_after_a_restart(tmp_path: Path):
 def test_a_verdict_on_other_terms_of_an_older_state_or_a_past_period_changes_nothing():
     m = machine()
     put(m)
-    verdict, found_at = Verdict(KEY, 1, "used_up", MIDNIGHT), m.state.now
+    verdict, found_at = BudgetVerdict(KEY, 1, "used_up", MIDNIGHT), m.state.now
     put(m, amount="2")
-    assert m.do(JudgeBudgets(found_at, [verdict]), after=1).answers == [[]]
+    assert m.do(RecordBudgetVerdicts(found_at, [verdict]), after=1).answers == [[]]
     judge(m, "warned")
-    assert m.do(JudgeBudgets(found_at, [replace(verdict, revision=2)])).answers == [[]]
+    assert m.do(RecordBudgetVerdicts(found_at, [replace(verdict, revision=2)])).answers == [[]]
     m.do(DeleteBudget(KEY))
     put(m)
-    assert m.do(JudgeBudgets(found_at, [verdict])).answers == [[]], "its revision is 1 again"
-    assert m.do(JudgeBudgets(m.now, [verdict]), after=MIDNIGHT).answers == [[]]
+    assert m.do(RecordBudgetVerdicts(found_at, [verdict])).answers == [[]], "its revision is 1 again"
+    assert m.do(RecordBudgetVerdicts(m.now, [verdict]), after=MIDNIGHT).answers == [[]]
     assert m.state.budgets[KEY].status == "free"
 
 
 def test_a_threshold_has_one_notice_in_a_period_and_a_higher_one_another():
     m = machine()
     use_up(m, notify="tell")
-    first = m.state.budgets[KEY].untold_at(m.now)
-    m.do(budgets.NoteBudgetStart(KEY, first.id, "e1", ""))
+    first = m.state.budgets[KEY].pending_notice_at(m.now)
+    m.do(budgets.RecordBudgetNotification(KEY, first.id, "e1", ""))
     judge(m, "free")
     judge(m, "used_up")
-    assert m.state.budgets[KEY].untold_at(m.now) is None
+    assert m.state.budgets[KEY].pending_notice_at(m.now) is None
     judge(m, "used_up", threshold=2)
-    assert m.state.budgets[KEY].untold_at(m.now).id != first.id
+    assert m.state.budgets[KEY].pending_notice_at(m.now).id != first.id
 
 
 def test_a_change_of_older_terms_an_unknown_workflow_and_one_budget_too_many_are_refused(monkeypatch):
     monkeypatch.setattr(budgets, "budgets_max", 2)
     m = machine()
     put(m)
-    assert m.do(PutBudget(KEY, Terms("2"), 0, "bob")).answers[0].code == "conflict"
+    assert m.do(PutBudget(KEY, BudgetTerms("2"), 0, "bob")).answers[0].code == "conflict"
     assert put(m, ("default", "typo", "day")).code == "not_found"
     assert put(m, ("second", "", "day")).revision == 1
     assert put(m, ("third", "", "day")).limit == "budgets_max"

@@ -8,22 +8,22 @@ import contextlib
 from msgspec.structs import replace
 
 from node.coordinator.run.commands import Batch
-from node.coordinator.state.budgets import Terms
-from node.coordinator.state.prices import MeterPrice, Prices
+from node.coordinator.state.cost.budgets import BudgetTerms
+from node.coordinator.state.cost.prices import MeterPrice, Prices
+from node.coordinator.state.cost.usage import DAY_S
 from node.coordinator.state.state import Gate
-from node.coordinator.state.usage import DAY_S
 from node.errors import Overloaded
 from node.features import schema
-from node.features.cost.budgets import watching
-from node.features.cost.budgets.questions import DeleteBudget, GetBudget, PutBudget
-from node.features.cost.budgets.state import LetGoHeld, NoteBudgetStart
-from node.features.cost.budgets.watching import LOOK_S, Watching
+from node.features.cost.budgets import monitor
+from node.features.cost.budgets.monitor import CHECK_EVERY_S, BudgetMonitor
+from node.features.cost.budgets.queries import DeleteBudgetMutation, GetBudget, PutBudgetMutation
+from node.features.cost.budgets.state import RecordBudgetNotification, ReleaseBlockedExecutions
 from node.features.cost.prices.state import SetPrices
+from node.language.messages import Usage
 from tests.features.schedules.rig import TOLD, WORK, scheduled
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
 from tests.unit.coordinator.rig import echo
-from workflow.messages import Usage
 
 KEY = "default", "", "day"
 
@@ -36,7 +36,9 @@ def buys(task):
 @contextlib.asynccontextmanager
 async def budgeted(directory, price="0.40", **more):
     async with scheduled(directory, behave=buys, **more) as c:
-        c.watching = {id: Watching(n.coordinator, n.coordinator.start) for id, n in c.cluster.nodes.items()}
+        c.watching = {
+            id: BudgetMonitor(n.coordinator, n.coordinator.start) for id, n in c.cluster.nodes.items()
+        }
         running = [asyncio.create_task(each.run()) for each in c.watching.values()]
         try:
             if price:
@@ -54,7 +56,7 @@ async def set_price(c, price):
 
 
 async def put(c, **terms):
-    found = await c.ask(PutBudget(KEY, Terms(**{"amount": "", **terms}), list(terms)))
+    found = await c.ask(PutBudgetMutation(KEY, BudgetTerms(**{"amount": "", **terms}), list(terms)))
     return found.standings[0]
 
 
@@ -66,7 +68,7 @@ async def start(c, count=1, **fields):
 async def spend(c, count):
     for view in await start(c, count):
         await c.cluster.ended(view.id)
-    await asyncio.sleep(LOOK_S + 1)
+    await asyncio.sleep(CHECK_EVERY_S + 1)
 
 
 async def elect(c, id):
@@ -98,7 +100,7 @@ async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_thresh
         await spend(c, 1)
         waiting = [view.id for view in await start(c, 3)]
         await elect(c, "v3")
-        await asyncio.sleep(3 * LOOK_S)
+        await asyncio.sleep(3 * CHECK_EVERY_S)
         assert held(c) == waiting
         assert [(each["what"], each["spent"]) for each in c.told()] == [
             ("warned", "0.800000000"),
@@ -108,9 +110,9 @@ async def test_it_warns_holds_and_is_raised_while_leaders_change_and_each_thresh
         why = await c.cluster.coordinator.why(waiting[0])
         assert why.text == transcribed("default:day", "2023-11-15 00:00:00")
         assert why.to_change == transcribed("--day AMOUNT")
-        assert c.watching["v3"].figures()["budget_held"] == 3
+        assert c.watching["v3"].metric_values()["budget_held"] == 3
         raised = await put(c, amount="10")
-        assert (raised.budget.status, raised.budget.terms) == ("free", Terms("10", "hold", 0.8, "told"))
+        assert (raised.budget.status, raised.budget.terms) == ("free", BudgetTerms("10", "hold", 0.8, "told"))
         await c.cluster.until(lambda: not held(c), within_s=0.5)
         assert [(await c.cluster.ended(id)).status for id in waiting] == ["completed"] * 3
 
@@ -128,9 +130,9 @@ async def test_a_leader_that_falls_between_the_start_of_notify_and_its_record_le
         c.watching["v1"]._start = start_and_fall
         await put(c, amount="0.40", notify="told")
         await spend(c, 1)
-        await asyncio.sleep(3 * LOOK_S)
+        await asyncio.sleep(3 * CHECK_EVERY_S)
         [told] = {x.id for x in c.ended if x.workflow_id == "told"}
-        assert (c.cluster.leader, [each.execution_id for each in logged(c, NoteBudgetStart)]) == (
+        assert (c.cluster.leader, [each.execution_id for each in logged(c, RecordBudgetNotification)]) == (
             "v2",
             [told],
         )
@@ -145,19 +147,19 @@ async def test_a_corrected_price_a_new_day_and_a_removal_each_let_go(tmp_path):
             leader.cluster_clock.not_before((leader.cluster_clock.now() // DAY_S + 1) * DAY_S)
 
         await put(c, amount="1", notify="told")
-        for frees in (lambda: set_price(c, "0.20"), next_day, lambda: c.ask(DeleteBudget(KEY))):
+        for frees in (lambda: set_price(c, "0.20"), next_day, lambda: c.ask(DeleteBudgetMutation(KEY))):
             await spend(c, 5 if c.ended else 3)
             [view] = await start(c)
             assert held(c) == [view.id]
             await frees()
-            await c.cluster.ended(view.id, within_s=LOOK_S + 1)
-            await asyncio.sleep(LOOK_S + 1)
+            await c.cluster.ended(view.id, within_s=CHECK_EVERY_S + 1)
+            await asyncio.sleep(CHECK_EVERY_S + 1)
         assert [each["until"][:10] for each in c.told()] == ["2023-11-15", "2023-11-16"]
 
 
 @virtual
 async def test_many_go_on_in_portions_the_urgent_and_the_oldest_first(tmp_path, monkeypatch):
-    monkeypatch.setattr(watching, "LET_GO_AT_ONCE", 4)
+    monkeypatch.setattr(monitor, "RELEASES_PER_COMMAND", 4)
     async with budgeted(tmp_path) as c:
         await put(c, amount="0.40")
         await spend(c, 1)
@@ -165,7 +167,7 @@ async def test_many_go_on_in_portions_the_urgent_and_the_oldest_first(tmp_path, 
         await put(c, amount="100")
         late = await start(c, 1)
         await c.cluster.until(lambda: not held(c), within_s=0.5)
-        portions = [each.ids for each in logged(c, LetGoHeld)]
+        portions = [each.ids for each in logged(c, ReleaseBlockedExecutions)]
         assert [id for ids in portions for id in ids] == [view.id for view in (*urgent, *usual, *late)]
         assert max(map(len, portions)) == 4
 
@@ -194,9 +196,9 @@ async def test_nothing_enters_the_log_while_nothing_changes_and_without_prices_n
     async with budgeted(tmp_path, price="") as c:
 
         async def rests():
-            await asyncio.sleep(LOOK_S + 1)
+            await asyncio.sleep(CHECK_EVERY_S + 1)
             before = len(logged(c))
-            await asyncio.sleep(3 * LOOK_S)
+            await asyncio.sleep(3 * CHECK_EVERY_S)
             return len(logged(c)) == before
 
         assert await rests()
@@ -204,11 +206,11 @@ async def test_nothing_enters_the_log_while_nothing_changes_and_without_prices_n
         await spend(c, 1)
         assert await rests()
         assert ((await c.ask(GetBudget(KEY))).currency, c.told()) == ("", [])
-        assert c.watching["v1"].figures()["budgets"]["unpriced"] == 1
+        assert c.watching["v1"].metric_values()["budgets"]["unpriced"] == 1
         await c.cluster.coordinator.delete_workflow("told")
         await set_price(c, "1")
         assert await rests()
         await start(c)
         assert await rests()
-        figures = c.watching["v1"].figures()
+        figures = c.watching["v1"].metric_values()
         assert (figures["budgets"]["used_up"], figures["budget_held"], figures["budgets_untold"]) == (1, 1, 1)

@@ -12,8 +12,8 @@ from urllib.error import HTTPError
 
 import pytest
 
-from cli.health import examine, gather
-from cli.reasons import connected
+from cli.common.read_options import open_client
+from cli.doctor.cluster_checks import examine, gather
 from tests.cluster_process import running_cluster
 from tests.decisions_rig import ask, deciding
 from tests.embedded_node import embedded_node, run_cli
@@ -123,9 +123,9 @@ def test_who_runs_a_workflow_is_told_that_a_budget_holds_it(served):
 async def test_a_budget_that_holds_a_template_test_run_is_named_by_the_command_and_by_doctor(
     served, monkeypatch, capsys
 ):
-    monkeypatch.setattr("cli.wait_notices.DELAY_S", 0.0)
+    monkeypatch.setattr("cli.ui.wait_notices.DELAY_S", 0.0)
     monkeypatch.setenv("THAIYYAL_TENANT", "thrifty")
-    async with connected([served.address]) as client:
+    async with open_client([served.address]) as client:
         await client.run(BUYS)
         await asyncio.to_thread(served.request, "PUT", f"{BUDGETS}/thrifty:day", {"amount": "0.1"})
         trial = asyncio.create_task(client.templates.trial("payment"))

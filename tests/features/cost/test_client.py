@@ -12,7 +12,7 @@ import pytest
 from tests.embedded_node import EmbeddedNode, embedded_node
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, SyncClient
-from thaiyyal.cost import as_json
+from thaiyyal.api.cost import as_json
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
 SPOT = {"labels": {"price": "low"}, "per_hour": 2, "parts": {"cpu": 1}, "valid_from": date(2020, 1, 2)}
@@ -78,7 +78,7 @@ def test_a_budget_keeps_what_is_not_given_and_loses_what_is_none(client):
 
 
 def test_budgets_come_whole_whatever_their_pages(client, monkeypatch):
-    monkeypatch.setattr("thaiyyal.cost._PAGE", "2")
+    monkeypatch.setattr("thaiyyal.api.cost._PAGE_SIZE", "2")
     for tenant in "abc":
         client.cost.put_budget(tenant, "day", 5)
     assert [each["id"] for each in client.cost.budgets(all_tenants=True)] == ["a:day", "b:day", "c:day"]

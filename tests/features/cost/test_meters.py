@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.state.journal import measured
-from node.coordinator.state.usage import encode_usage
+from node.coordinator.state.cost.usage import encode_usage
+from node.coordinator.state.executions.journal import measured_usage
+from node.language.messages import AttemptOccupancy, Usage
 from tests.embedded_node import run_cli
 from tests.features.cost import metering_steps
 from tests.process import test_hosts
@@ -18,7 +19,6 @@ from tests.transcripts import Transcribed, transcribed
 from tests.walls import needs_walls
 from thaiyyal import StepFailed
 from thaiyyal.testing import Context
-from workflow.messages import Occupied, Usage
 
 
 def test_amounts_are_summed_by_name() -> None:
@@ -59,17 +59,17 @@ def test_what_is_out_of_bounds_fails_for_good_and_adds_nothing(
 
 
 def test_a_lost_attempt_shows_no_usage() -> None:
-    held = (Occupied("", 5, is_lost=True),)
-    assert measured(encode_usage(Usage(occupied=held))) is None
+    held = (AttemptOccupancy("", 5, is_lost=True),)
+    assert measured_usage(encode_usage(Usage(occupied=held))) is None
     for shown in (Usage(), Usage(wall_us=1, occupied=held)):
-        assert measured(encode_usage(shown)) == shown
+        assert measured_usage(encode_usage(shown)) == shown
 
 
 @pytest.mark.parametrize("has_walls", [False, pytest.param(True, marks=needs_walls)])
 async def test_the_step_of_a_package_meters_however_it_ends(tmp_path: Path, has_walls: bool) -> None:
     async with test_hosts.running(tmp_path, source=Path(metering_steps.__file__).read_text()) as rig:
         if has_walls:
-            await rig.pool.walls.measure()
+            await rig.pool.sandboxes.probe()
             rig.rules = 'permit (principal, action == Action::"connect", resource == Host::"echo.test:7");'
 
         async def run(step: str, deadline_s: float | None = None, **data: Any) -> tuple[Any, Any]:

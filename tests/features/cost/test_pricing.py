@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.errors import RequestInvalid
-from node.features.cost.money import rounded
-from node.features.cost.pricing import Bill, portions
+from node.features.cost.money import round_preserving_sum
+from node.features.cost.pricing import Bill, price_usage
 from tests.features.cost.priced_rig import DAY, bill_of, prices, up, used
 from tests.transcripts import transcribed
 
@@ -117,7 +117,7 @@ def test_many_rows_come_in_small_portions_and_add_up_although_they_change_meanwh
     usage, bill = {}, Bill()
     for number in range(3000):
         usage |= used(f"w{number}", slots=0.001)
-    for place, portion in enumerate(portions(ONE_AN_HOUR, usage, up(), range(DAY, DAY + 1))):
+    for place, portion in enumerate(price_usage(ONE_AN_HOUR, usage, up(), range(DAY, DAY + 1))):
         assert len(portion.lines) <= 1000
         bill.add(portion)
         usage.popitem()
@@ -128,7 +128,7 @@ def test_many_rows_come_in_small_portions_and_add_up_although_they_change_meanwh
 
 @given(st.lists(st.integers(0, 10**12), max_size=30), st.integers(0, 9))
 def test_rounded_amounts_add_up_to_the_rounded_sum_and_none_is_off_by_a_whole_unit(amounts, digits):
-    shown, unit = rounded(amounts, digits), 10 ** (9 - digits)
+    shown, unit = round_preserving_sum(amounts, digits), 10 ** (9 - digits)
     assert abs(sum(shown) * unit - sum(amounts)) <= unit / 2
     assert all(abs(units * unit - amount) < unit for units, amount in zip(shown, amounts, strict=True))
 

@@ -8,21 +8,21 @@ from typing import Any
 import jsonschema
 import pytest
 
-from node.coordinator.state.members import Member
-from node.coordinator.too_big import Room, rooms_of, too_big
+from node.coordinator.oversized_steps import MemberResources, find_oversized_steps, member_resources_of
+from node.coordinator.state.cluster.members import ClusterMember
 from node.errors import Conflict, Unavailable
-from node.features.migrations.bridge import bridge_of
+from node.features.workflows.migrations.version_diff import diff_plans
+from node.language.analysis.lint import lint_workflow
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.messages import Resources, ResourceSize
+from node.language.plan import Plan, compile_plan
+from node.language.policies.policy import parse_policy
+from node.language.policies.resources import GIB, MIB
+from node.language.policies.schema import policy_schema
 from tests.described_packages import acme, querying
 from tests.level2_rig import level2
 from tests.transcripts import Transcribed, transcribed
-from workflow.definition import LoadError
-from workflow.findings import findings
-from workflow.messages import Resources, Size
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.policy import parse_policy
-from workflow.policy_schema import policy_schema
-from workflow.resources import GIB, MIB
 
 NUMBER = {"type": "number", "data": {"value": 1}}
 SHOW = {"type": "visualization", "data": {"mode": "text"}}
@@ -56,19 +56,21 @@ def refusal(*steps: dict[str, Any], level: int = 2) -> str:
 @pytest.mark.parametrize(
     ("written", "size", "most"),
     [
-        ({}, Size(1000, 2 * GIB), 2 * GIB),
-        ({"cpu": None, "gpu": None, "memory_max": "1GiB"}, Size(1000, GIB), GIB),
-        ({"memory_max": "12GiB"}, Size(1000, 2 * GIB), 12 * GIB),
-        ({"cpu": "500m", "memory": "512Mi"}, Size(500, 512 * MIB), 512 * MIB),
-        ({"cpu": 0.1, "memory": "1.5 GB"}, Size(100, 1_500_000_000), 1_500_000_000),
+        ({}, ResourceSize(1000, 2 * GIB), 2 * GIB),
+        ({"cpu": None, "gpu": None, "memory_max": "1GiB"}, ResourceSize(1000, GIB), GIB),
+        ({"memory_max": "12GiB"}, ResourceSize(1000, 2 * GIB), 12 * GIB),
+        ({"cpu": "500m", "memory": "512Mi"}, ResourceSize(500, 512 * MIB), 512 * MIB),
+        ({"cpu": 0.1, "memory": "1.5 GB"}, ResourceSize(100, 1_500_000_000), 1_500_000_000),
         (
             {"tpu": "2", "gpu": 1, "gpu_memory": 24, "memcached": 1},
-            Size(1000, 2 * GIB, (("gpu", 1), ("gpu_memory", 24), ("memcached", 1), ("tpu", 2))),
+            ResourceSize(1000, 2 * GIB, (("gpu", 1), ("gpu_memory", 24), ("memcached", 1), ("tpu", 2))),
             2 * GIB,
         ),
     ],
 )
-def test_what_is_left_out_has_its_default_and_the_schema_agrees(written: Any, size: Size, most: int) -> None:
+def test_what_is_left_out_has_its_default_and_the_schema_agrees(
+    written: Any, size: ResourceSize, most: int
+) -> None:
     assert parse_policy({"resources": written}).resources == Resources(size, most)
     jsonschema.validate({"resources": written}, policy_schema())
 
@@ -146,18 +148,18 @@ def test_a_guard_adds_its_retries_to_the_resources() -> None:
     policy = plan_of(asking({"cpu": 2}, GET), {"type": "retry"}).segments[0].policy
     assert policy is not None
     assert policy.retry is not None
-    assert policy.resources == Resources(Size(2000, 2 * GIB), 2 * GIB)
+    assert policy.resources == Resources(ResourceSize(2000, 2 * GIB), 2 * GIB)
 
 
 def test_other_resources_are_a_change_for_executions_that_move() -> None:
     old, same, more = (plan_of(asking({"memory": each})) for each in ("1GiB", "1024MiB", "2GiB"))
-    assert (bridge_of(old, same).changed, bridge_of(old, more).changed) == ([], ["s0"])
+    assert (diff_plans(old, same).changed, diff_plans(old, more).changed) == ([], ["s0"])
 
 
 def test_memory_max_of_a_write_is_warned_of() -> None:
     grows = {"memory_max": "8GiB"}
-    assert findings(plan_of(asking(grows, GET))) == []
-    [found] = findings(plan_of(asking(grows, GET, effect="write")))
+    assert lint_workflow(plan_of(asking(grows, GET))) == []
+    [found] = lint_workflow(plan_of(asking(grows, GET, effect="write")))
     assert found.path == "nodes[0].policy.resources.memory_max"
 
 
@@ -180,9 +182,9 @@ async def test_below_feature_level_14_it_is_neither_started_nor_registered(level
 
 
 ROOMS = [
-    Room(None, {}, Size(8000, 8 * GIB)),
-    Room(["default"], {"zone": "a"}, Size(2000, 4 * GIB, (("gpu", 1),))),
-    Room(None, {"preemptible": "true"}, Size(16_000, 6 * GIB)),
+    MemberResources(None, {}, ResourceSize(8000, 8 * GIB)),
+    MemberResources(["default"], {"zone": "a"}, ResourceSize(2000, 4 * GIB, (("gpu", 1),))),
+    MemberResources(None, {"preemptible": "true"}, ResourceSize(16_000, 6 * GIB)),
 ]
 
 
@@ -204,7 +206,7 @@ ROOMS = [
 def test_a_step_that_no_member_could_take_is_told(
     written: Any, policy: Any, place: str, said: Transcribed | str
 ) -> None:
-    found = list(too_big(plan_of(NUMBER, asking(written, SHOW, **policy)).control(), ROOMS))
+    found = list(find_oversized_steps(plan_of(NUMBER, asking(written, SHOW, **policy)).control(), ROOMS))
     assert found == ([("s1", place, said)] if place else [])
 
 
@@ -212,11 +214,11 @@ def test_nothing_is_said_while_a_live_member_has_not_told_what_it_has() -> None:
     plan = plan_of(asking({"memory": "12GiB"})).control()
 
     def said(*, slots: int, up: bool) -> int:
-        silent = Member("n", "", "", "worker", "", slots, None, {}, up=up)
-        return len(list(too_big(plan, [*ROOMS, *rooms_of([silent])])))
+        silent = ClusterMember("n", "", "", "worker", "", slots, None, {}, up=up)
+        return len(list(find_oversized_steps(plan, [*ROOMS, *member_resources_of([silent])])))
 
     assert (said(slots=1, up=True), said(slots=1, up=False), said(slots=0, up=True)) == (0, 1, 1)
 
 
 def test_resources_beside_the_policy_are_warned_of() -> None:
-    assert [found.path for found in findings(plan_of(GET | {"resources": {}}))] == ["nodes[0].resources"]
+    assert [found.path for found in lint_workflow(plan_of(GET | {"resources": {}}))] == ["nodes[0].resources"]

@@ -9,30 +9,32 @@ from statistics import mean
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.lanes import Claim
-from node.coordinator.leader.scheduler import Scheduler, key_of
-from node.coordinator.leader.workers import Worker
-from node.coordinator.state.effects import Ready
-from node.coordinator.state.usage import add_to, per_second
-from node.features.analytics.schema import Rows
-from node.features.cost.sizes.inquiries import Load, MeasureLoad
-from node.features.cost.sizes.nodes import Node, Pool, advice_for
-from node.offer import Offer
+from node.coordinator.leader.scheduling.lanes import LaneClaim
+from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.state.cost.usage import add_quantities, per_second
+from node.coordinator.state.effects import ReadyAttempt
+from node.features.analytics.schema import RowBatch
+from node.features.cost.sizes.analytics_queries import MeasureLoad, NodeClassLoad
+from node.features.cost.sizes.nodes import NodeClassPool, SizingNode, advise_pool_size
+from node.language.messages import ResourceSize
+from node.language.policies.resources import GIB
+from node.resource_offer import ResourceOffer
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain
 from tests.unit.coordinator.test_scheduler import Nowhere
-from workflow.messages import Size
-from workflow.resources import GIB
 
-ROOM = Size(8000, 16 * GIB)
+ROOM = ResourceSize(8000, 16 * GIB)
 HAS = {"slots": 4.0, **per_second(ROOM)}
 SPAN_S = 3600
 
 
 def pool_of(count, *, voters=1, **more):
-    return Pool([Node(f"n{each}", each < voters, HAS) for each in range(count)], **{"days": 14, **more})
+    return NodeClassPool(
+        [SizingNode(f"n{each}", each < voters, HAS) for each in range(count)], **{"days": 14, **more}
+    )
 
 
 def waits_on(nodes, tasks):
@@ -43,7 +45,7 @@ def waits_on(nodes, tasks):
     program, scheduler = machine.state.definitions[x.plan].program, Scheduler()
     for each in range(nodes):
         scheduler.add_worker(worker := Worker(f"n{each}", Nowhere(), 4, None))
-        worker.slots, worker.offer = 4, Offer(ROOM)
+        worker.slots, worker.offer = 4, ResourceOffer(ROOM)
     events, waits = [(task[0], place, None, None) for place, task in enumerate(tasks)], [None] * len(tasks)
     heapq.heapify(events)
     while events:
@@ -51,7 +53,9 @@ def waits_on(nodes, tasks):
         if worker is None:
             attempt, size = replace(x.attempts[0], since=now), tasks[place][2]
             own = replace(x, id=str(place), attempts={0: attempt})
-            scheduler.push(Ready(own, own, attempt, 1, program), "default", 5, claim=size and Claim(size, ""))
+            scheduler.push(
+                ReadyAttempt(own, own, attempt, 1, program), "default", 5, claim=size and LaneClaim(size, "")
+            )
         else:
             scheduler.release(worker.id, key_of(ready))
         for worker, batch in scheduler.assign(now, at=now)[0] + scheduler.assign_sized(now, at=now)[0]:
@@ -63,11 +67,11 @@ def waits_on(nodes, tasks):
 
 
 def measured(tmp_path, tasks, waits, nodes):
-    rows, pool = Rows(), pool_of(nodes)
-    add_to(pool.offered, HAS, nodes * SPAN_S)
+    rows, pool = RowBatch(), pool_of(nodes)
+    add_quantities(pool.offered, HAS, nodes * SPAN_S)
     for (arrival, seconds, size), wait in zip(tasks, waits, strict=True):
         occupied = {name: amount * seconds for name, amount in per_second(size).items()}
-        add_to(pool.occupied, occupied)
+        add_quantities(pool.occupied, occupied)
         held = {"node_class": "", "occupied": occupied, "reserved": per_second(size) if size else {}}
         add(rows, MONDAY + arrival + wait + seconds, [("s", seconds, held)])
     with tables_with(tmp_path, rows) as tables:
@@ -91,9 +95,13 @@ def bursts(count, seconds, size=None):
     [
         pytest.param(at_random(750, 10), 3, id="slots"),
         pytest.param(bursts(13, 10), 4, id="bursts"),
-        pytest.param(bursts(9, 20, Size(1000, 6 * GIB)), 6, id="two of which fit on a node"),
+        pytest.param(bursts(9, 20, ResourceSize(1000, 6 * GIB)), 6, id="two of which fit on a node"),
         pytest.param(
-            at_random(600, 12, Size(500, GIB), Size(3000, 2 * GIB), Size(1000, 9 * GIB)), 7, id="mixed"
+            at_random(
+                600, 12, ResourceSize(500, GIB), ResourceSize(3000, 2 * GIB), ResourceSize(1000, 9 * GIB)
+            ),
+            7,
+            id="mixed",
         ),
     ],
 )
@@ -102,7 +110,7 @@ def test_on_the_nodes_that_are_advised_nothing_waits_longer_and_on_as_many_as_th
 ):
     before = waits_on(10, tasks)
     pool, load = measured(tmp_path, tasks, before, 10)
-    advice = advice_for(pool, load)
+    advice = advise_pool_size(pool, load)
     assert (advice.verdict, advice.nodes) == ("fewer", would_do)
     assert mean(waits_on(advice.nodes, tasks)) <= mean(before) + 0.01
     assert pool.busy < 0.1
@@ -113,7 +121,7 @@ def test_nodes_that_are_seldom_busy_but_then_full_are_all_needed(tmp_path):
     tasks = bursts(60, 2)
     pool, load = measured(tmp_path, tasks, waits_on(5, tasks), 5)
     assert pool.busy == pytest.approx(0.02)
-    assert (load.peak, advice_for(pool, load).verdict) == (pytest.approx(5, rel=1e-3), "keep")
+    assert (load.peak, advise_pool_size(pool, load).verdict) == (pytest.approx(5, rel=1e-3), "keep")
 
 
 def test_short_tasks_that_are_reported_in_one_moment_are_no_peak(tmp_path):
@@ -122,7 +130,7 @@ def test_short_tasks_that_are_reported_in_one_moment_are_no_peak(tmp_path):
 
 
 def test_a_loop_that_is_summed_up_counts_for_each_class_over_all_of_its_time(tmp_path):
-    rows = Rows()
+    rows = RowBatch()
     by_class = {"spot": {"slots": 800.0}, "": {"cpu": 400.0, "memory": 100.0}}
     add(rows, MONDAY + 100, [("each", 100, {"node_class": "", "items": 9, "occupied_by_class": by_class})])
     rows.steps[0].ready_at = MONDAY * 10**6
@@ -131,27 +139,27 @@ def test_a_loop_that_is_summed_up_counts_for_each_class_over_all_of_its_time(tmp
     assert {kind: load.peak for kind, load in loads.items()} == {"spot": 2, "": 0.5}
 
 
-LIGHT = Load(1000, 100.0, 0.0, 0.1, 0.2)
+LIGHT = NodeClassLoad(1000, 100.0, 0.0, 0.1, 0.2)
 
 
 def test_voters_stay_and_one_without_slots_does_no_work():
-    assert advice_for(pool_of(5, voters=3), LIGHT).nodes == 3
+    assert advise_pool_size(pool_of(5, voters=3), LIGHT).nodes == 3
     pool = pool_of(5)
-    pool.nodes[0] = Node("n0", True, {})
-    assert advice_for(pool, LIGHT).nodes == 2
-    assert advice_for(pool_of(2, voters=0), Load()).nodes == 0
+    pool.nodes[0] = SizingNode("n0", True, {})
+    assert advise_pool_size(pool, LIGHT).nodes == 2
+    assert advise_pool_size(pool_of(2, voters=0), NodeClassLoad()).nodes == 0
 
 
 def test_the_node_that_the_largest_step_needs_is_named():
     pool = pool_of(5)
-    pool.nodes[4] = Node("big", False, HAS | {"memory": 64.0})
-    advice = advice_for(pool, replace(LIGHT, largest={"cpu": 1.0, "memory": 40.0}))
+    pool.nodes[4] = SizingNode("big", False, HAS | {"memory": 64.0})
+    advice = advise_pool_size(pool, replace(LIGHT, largest={"cpu": 1.0, "memory": 40.0}))
     assert advice.nodes == 3
     assert advice.why[-1] == transcribed("big")
 
 
 def test_there_is_no_advice_from_too_few_attempts_or_from_tables_that_lack_much():
-    advice = advice_for(pool_of(5, days=2), replace(LIGHT, attempts=99))
+    advice = advise_pool_size(pool_of(5, days=2), replace(LIGHT, attempts=99))
     assert (advice.verdict, advice.nodes) == ("too_few", None)
-    advice = advice_for(pool_of(5, occupied={"slots": 200.0}), LIGHT)
+    advice = advise_pool_size(pool_of(5, occupied={"slots": 200.0}), LIGHT)
     assert (advice.verdict, advice.nodes, "50 %" in advice.why[0]) == ("incomplete", None, True)

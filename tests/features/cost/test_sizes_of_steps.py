@@ -6,14 +6,21 @@ import json
 
 import pytest
 
-from node.features.analytics.schema import Rows
-from node.features.cost.sizes.inquiries import MeasureSteps
-from node.sizing.advice import Asked, advice_for, line_of, round_cpu, round_memory, written
+from node.features.analytics.schema import RowBatch
+from node.features.cost.right_sizing.advice import (
+    StepResourceRequest,
+    advise_step_size,
+    format_policy_line,
+    resources_to_policy,
+    round_cpu,
+    round_memory,
+)
+from node.features.cost.sizes.analytics_queries import MeasureSteps
+from node.language.policies.policy import parse_policy
+from node.language.policies.resources import GIB, MIB
 from tests.features.analytics.insights_rig import MONDAY, add
 from tests.features.analytics.rig import tables_with
 from tests.transcripts import transcribed
-from workflow.policy import parse_policy
-from workflow.resources import GIB, MIB
 
 DAY_S = 86_400
 
@@ -63,7 +70,7 @@ CASES = {
 
 @pytest.fixture(scope="module")
 def tables(tmp_path_factory):
-    rows = Rows()
+    rows = RowBatch()
     for step, executions in CASES.items():
         for attempts in executions:
             add(rows, MONDAY, [(step, 1.0, each) for each in attempts])
@@ -82,12 +89,12 @@ def tables(tmp_path_factory):
 
 def advised(tables, step, resources, **more):
     """(verdict, the object to paste, the reasons)."""
-    asked = Asked(
+    asked = StepResourceRequest(
         "order", 1, step, "t", resources and parse_policy({"resources": resources}).resources, **more
     )
-    [needs] = MeasureSteps([asked.wanted], MONDAY - 14 * DAY_S).answer(tables)
-    advice = advice_for(asked, needs)
-    return advice.verdict, advice.resources and written(advice.resources), "\n".join(advice.why)
+    [needs] = MeasureSteps([asked.selector], MONDAY - 14 * DAY_S).answer(tables)
+    advice = advise_step_size(asked, needs)
+    return advice.verdict, advice.resources and resources_to_policy(advice.resources), "\n".join(advice.why)
 
 
 BIG = {"cpu": 2, "memory": "8GiB"}
@@ -181,4 +188,4 @@ def test_sizes_are_rounded_up_to_what_one_would_write():
 @pytest.mark.parametrize("memory", ["64MiB", "1.25GiB", "1.1GiB", "1.5GB", "700MB", "1025MiB", "1024TiB"])
 def test_the_line_to_paste_is_read_as_what_it_was_made_of(memory):
     resources = parse_policy({"resources": {"cpu": 0.35, "memory": memory, "gpu": 2}}).resources
-    assert parse_policy(json.loads("{" + line_of(resources) + "}")).resources == resources
+    assert parse_policy(json.loads("{" + format_policy_line(resources) + "}")).resources == resources

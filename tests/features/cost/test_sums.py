@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from node.features.analytics.schema import ExecutionRow, Rows, StepRow
-from node.features.cost.money import text_of
-from node.features.cost.report.inquiries import SplitCharges
-from node.features.cost.report.sums import Summing, split
+from node.features.analytics.schema import ExecutionRow, RowBatch, StepRow
+from node.features.cost.money import format_fixed_point
+from node.features.cost.report.aggregation import CostAggregator, allocate_cost
+from node.features.cost.report.analytics_queries import SplitCharges
 from tests.features.analytics.rig import tables_with
 from tests.features.cost.priced_rig import DAY, HOUR, bill_of, prices, up, used
 
@@ -48,7 +48,7 @@ def ran(rows, id, workflow, *steps, tenant="shop", **tags):
 @pytest.fixture(scope="module")
 def tables(tmp_path_factory):
     """An hour of `order` on the second day is of an execution that still runs."""
-    rows = Rows()
+    rows = RowBatch()
     pay = [("pay", 1, 2, {"lost": True}), ("pay", 2, 3, {"meters": {"sms": 3.0}})]
     ran(rows, "x1", "order", *pay, team="red")
     ran(rows, "x2", "order", ("ship", 22, 25, {}), team="it's")
@@ -62,20 +62,20 @@ def tables(tmp_path_factory):
 
 
 def report(by, *, tables=None, limit=100, tag="team"):
-    summing = Summing(by)
+    summing = CostAggregator(by)
     summing.add(BILL.lines)
     sums = [each for some in summing.sums(limit) for each in some]
     if summing.charges:
         charges = msgspec.json.encode(list(summing.charges.values())).decode()
         shares = SplitCharges(charges, DAY, by, tag, limit).answer(tables)
-        sums = split(summing.totals.whole - summing.totals.idle, shares, by_tag=by == "tag") + sums
+        sums = allocate_cost(summing.totals.whole - summing.totals.idle, shares, by_tag=by == "tag") + sums
     assert sum(each.billionths for each in sums) == summing.totals.whole == 77_100_000_000
     return [said(each) for each in sums]
 
 
 def said(each):
     name = each.name or each.workflow or each.tenant or each.what
-    words = (each.day and each.day - DAY, name, each.count, text_of(each.billionths).rstrip("0"))
+    words = (each.day and each.day - DAY, name, each.count, format_fixed_point(each.billionths).rstrip("0"))
     return " ".join(str(word) for word in words if word is not None)
 
 

@@ -9,14 +9,14 @@ from typing import Any
 import jsonschema
 import pytest
 
-from node.coordinator.state.deadletters import number_of
-from node.features.dead_letters.questions import ChangeLetter, ChangeSome, ListLetters
-from node.features.dead_letters.views import LetterFilter
+from node.coordinator.state.executions.deadletters import number_of
+from node.features.dead_letters.queries import ChangeDeadLetter, ChangeDeadLetterChunk, ListDeadLetters
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language.codec import decode, encode
 from tests.api_server import Served
 from tests.dead_letters import ERROR_CODE, add_letters, letter_ids, shop_loop
 from tests.features.executions.test_api import get, post
 from tests.transcripts import transcribed
-from workflow.codec import decode, encode
 
 
 async def check(served: Served, method: str, path: str, status: int, document: Any) -> None:
@@ -55,7 +55,7 @@ async def test_filters_and_ages_go_to_the_engine(served: Served) -> None:
     now = time.time()
     status, _ = await get(served, f"/v1/dead-letters?{query}&limit=3&cursor=dl-4")
     assert status == 200
-    [listed] = served.engine.received(ListLetters)
+    [listed] = served.engine.received(ListDeadLetters)
     assert (listed.limit, listed.cursor) == (3, "dl-4")
     found = listed.filter
     assert (found.queue, found.workflow, found.step, found.code) == ("q", "w", "s", "c")
@@ -98,12 +98,12 @@ async def test_a_redrive_with_and_without_an_edited_input(served: Served) -> Non
     assert (status, execution["finished_at"]) == (202, None)
     await check(served, "post", "/v1/dead-letters/{id}/redrive", 202, execution)
     await post(served, f"/v1/dead-letters/{ids[1]}/redrive", {"input": {"n": None}})
-    assert [(each.action, each.id) for each in served.engine.received(ChangeLetter)] == [
+    assert [(each.action, each.id) for each in served.engine.received(ChangeDeadLetter)] == [
         ("redrive", ids[0]),
         ("redrive", ids[1]),
     ]
-    assert served.engine.received(ChangeLetter)[0].value is None
-    assert decode(served.engine.received(ChangeLetter)[1].value) == {"n": None}
+    assert served.engine.received(ChangeDeadLetter)[0].value is None
+    assert decode(served.engine.received(ChangeDeadLetter)[1].value) == {"n": None}
     status, problem = await post(served, f"/v1/dead-letters/{ids[2]}/redrive", {"input": 1})
     assert (status, problem["code"]) == (409, "conflict")
     assert problem["detail"].replace(ids[2], "ID") == transcribed()
@@ -114,7 +114,7 @@ async def test_a_redrive_with_and_without_an_edited_input(served: Served) -> Non
 async def test_a_null_is_an_edited_input_too(served: Served) -> None:
     ids = add_letters(served.tenant, 1)
     await post(served, f"/v1/dead-letters/{ids[0]}/redrive", {"input": None})
-    assert decode(served.engine.received(ChangeLetter)[0].value) is None
+    assert decode(served.engine.received(ChangeDeadLetter)[0].value) is None
 
 
 async def test_a_resolve_needs_its_value(served: Served) -> None:
@@ -123,7 +123,7 @@ async def test_a_resolve_needs_its_value(served: Served) -> None:
     assert (status, problem["code"]) == (400, "missing_field")
     status, execution = await post(served, f"/v1/dead-letters/{ids[0]}/resolve", {"value": [1]})
     assert (status, execution["final_output"]) == (200, [1])
-    assert decode(served.engine.received(ChangeLetter)[0].value) == [1]
+    assert decode(served.engine.received(ChangeDeadLetter)[0].value) == [1]
 
 
 async def test_a_purge_ends_the_execution(served: Served) -> None:
@@ -151,10 +151,10 @@ async def test_a_dry_run_says_how_many_and_shows_some(served: Served) -> None:
     assert len(answer["sample"]) == 5
     assert len(letter_ids(served.tenant)) == 8
     await post(served, "/v1/dead-letters:redrive", {"queue": "default", "up_to": answer["up_to"]})
-    [change] = served.engine.received(ChangeSome)
+    [change] = served.engine.received(ChangeDeadLetterChunk)
     assert (change.action, change.filter) == (
         "redrive",
-        LetterFilter(queue="default", up_to=number_of(ids[-1])),
+        DeadLetterFilter(queue="default", up_to=number_of(ids[-1])),
     )
 
 

@@ -4,31 +4,31 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.tasks import _with_item
+from node.coordinator.leader.workers.task_builder import _with_item
 from node.coordinator.settings import Settings
-from node.coordinator.state.deadletters import DeadLetterLimits
+from node.coordinator.state.executions.deadletters import DeadLetterLimits
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, NotFound, RequestInvalid
-from node.features.dead_letters.questions import (
-    ChangeLetter,
-    GetLetter,
-    GroupLetters,
-    ListLetters,
+from node.features.dead_letters.queries import (
+    ChangeDeadLetter,
+    GetDeadLetter,
+    GroupDeadLetters,
+    ListDeadLetters,
     change_all,
     change_one,
 )
-from node.features.dead_letters.views import LetterFilter
-from node.values.references import Reference
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language import codec
+from node.language.messages import RetryPolicy, StepPolicy
+from node.values.references import PayloadReference
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan
 from tests.unit.coordinator.rig import MemoryLog, running
 from tests.waiting import until
-from workflow import codec
-from workflow.messages import RetryPolicy, StepPolicy
 
-ALL = LetterFilter()
+ALL = DeadLetterFilter()
 
 
 def plan_of(on: str = "dead_letter", queue: str | None = None, name: str = "plan"):
@@ -72,7 +72,7 @@ async def test_a_dead_letter_is_listed_with_what_is_known_of_it(tmp_path):
     sink = Sink()
     async with running(tmp_path, plans(), behave=sink) as rig:
         (execution_id,) = await dead(rig, tenant="acme")
-        (letter,) = (await engine_of(rig.engine).ask(ListLetters(ALL))).items
+        (letter,) = (await engine_of(rig.engine).call_leader(ListDeadLetters(ALL))).items
         assert (letter.id, letter.kind, letter.execution_id) == ("dl-1", "dead_letter", execution_id)
         assert (letter.workflow_id, letter.step, letter.queue, letter.tenant) == (
             "w",
@@ -96,11 +96,11 @@ async def test_a_dead_letter_is_listed_with_what_is_known_of_it(tmp_path):
 async def test_looking_at_one_shows_what_the_step_gets(tmp_path):
     async with running(tmp_path, plans(), behave=Sink()) as rig:
         await dead(rig)
-        letter = await engine_of(rig.engine).ask(GetLetter("dl-1", with_inputs=True))
+        letter = await engine_of(rig.engine).call_leader(GetDeadLetter("dl-1", with_inputs=True))
         assert {step: codec.decode(value) for step, value in letter.inputs.items()} == {"s0": {"order": "1"}}
         for unknown in ("dl-2", "nonsense", ""):
             with pytest.raises(NotFound):
-                await engine_of(rig.engine).ask(GetLetter(unknown))
+                await engine_of(rig.engine).call_leader(GetDeadLetter(unknown))
 
 
 async def test_lists_go_newest_first_in_pages_without_gaps(tmp_path):
@@ -108,14 +108,14 @@ async def test_lists_go_newest_first_in_pages_without_gaps(tmp_path):
         await dead(rig, 7)
         found, cursor = [], None
         while True:
-            page = await engine_of(rig.engine).ask(ListLetters(ALL, limit=3, cursor=cursor))
+            page = await engine_of(rig.engine).call_leader(ListDeadLetters(ALL, limit=3, cursor=cursor))
             found += [letter.id for letter in page.items]
             cursor = page.cursor
             if cursor is None:
                 break
         assert found == [f"dl-{number}" for number in range(7, 0, -1)]
         with pytest.raises(RequestInvalid):
-            await engine_of(rig.engine).ask(ListLetters(ALL, cursor="x"))
+            await engine_of(rig.engine).call_leader(ListDeadLetters(ALL, cursor="x"))
 
 
 async def test_alike_failures_make_one_group(tmp_path):
@@ -126,7 +126,7 @@ async def test_alike_failures_make_one_group(tmp_path):
             await dead(rig)
         sink.message = "the shop is closed"
         await dead(rig, plan="other")
-        groups = await engine_of(rig.engine).ask(GroupLetters(ALL))
+        groups = await engine_of(rig.engine).call_leader(GroupDeadLetters(ALL))
         assert [(g.count, g.message, g.sample, g.queues) for g in groups.groups] == [
             (3, "no stock of 2", "dl-3", ["default"]),
             (1, "the shop is closed", "dl-4", ["slow"]),
@@ -134,9 +134,11 @@ async def test_alike_failures_make_one_group(tmp_path):
         assert (groups.letters, groups.groups_total) == (4, 2)
         first = groups.groups[0]
         assert first.first_at <= first.last_at
-        only = await engine_of(rig.engine).ask(ListLetters(LetterFilter(fingerprint=first.fingerprint)))
+        only = await engine_of(rig.engine).call_leader(
+            ListDeadLetters(DeadLetterFilter(fingerprint=first.fingerprint))
+        )
         assert len(only.items) == 3
-        assert (await engine_of(rig.engine).ask(GroupLetters(ALL, limit=1))).groups == [first]
+        assert (await engine_of(rig.engine).call_leader(GroupDeadLetters(ALL, limit=1))).groups == [first]
 
 
 async def test_a_redrive_runs_the_step_again_and_the_execution_ends(tmp_path):
@@ -144,12 +146,12 @@ async def test_a_redrive_runs_the_step_again_and_the_execution_ends(tmp_path):
     async with running(tmp_path, plans(), behave=sink) as rig:
         (execution_id,) = await dead(rig)
         sink.fails = False
-        view = await change_one(engine_of(rig.engine).ask, "dl-1", "redrive")
+        view = await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive")
         assert view.id == execution_id
         assert (await rig.engine.get(execution_id, wait_s=5)).status == "completed"
         assert [key for key, _ in sink.got] == [f"{execution_id}:s1", f"{execution_id}:s1:r1"]
         with pytest.raises(NotFound):
-            await change_one(engine_of(rig.engine).ask, "dl-1", "redrive")
+            await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive")
         events = [event.type for event in await rig.engine.history(execution_id)]
         assert "step_dead_lettered" in events
         assert "dead_letter_redriven" in events
@@ -160,7 +162,9 @@ async def test_an_edited_input_is_what_the_step_gets(tmp_path):
     async with running(tmp_path, plans(), behave=sink) as rig:
         (execution_id,) = await dead(rig)
         sink.fails = False
-        await change_one(engine_of(rig.engine).ask, "dl-1", "redrive", codec.encode({"order": "other"}))
+        await change_one(
+            engine_of(rig.engine).call_leader, "dl-1", "redrive", codec.encode({"order": "other"})
+        )
         view = await rig.engine.get(execution_id, wait_s=5)
         assert codec.decode(sink.got[-1][1]) == {"order": "other"}
         assert codec.decode(view.node_results["s0"]) == {"order": "1"}, "what a step gave is not rewritten"
@@ -178,14 +182,14 @@ async def test_values_that_cannot_stand_for_one_are_refused(tmp_path):
             ("resolve", None),
         ):
             with pytest.raises(RequestInvalid):
-                await change_one(engine_of(rig.engine).ask, "dl-1", action, value)
-        assert (await engine_of(rig.engine).ask(GetLetter("dl-1"))).id == "dl-1"
+                await change_one(engine_of(rig.engine).call_leader, "dl-1", action, value)
+        assert (await engine_of(rig.engine).call_leader(GetDeadLetter("dl-1"))).id == "dl-1"
 
 
 async def test_a_given_value_is_the_result_of_the_step(tmp_path):
     async with running(tmp_path, plans(), behave=Sink()) as rig:
         (execution_id,) = await dead(rig)
-        view = await change_one(engine_of(rig.engine).ask, "dl-1", "resolve", codec.encode("by hand"))
+        view = await change_one(engine_of(rig.engine).call_leader, "dl-1", "resolve", codec.encode("by hand"))
         assert view.status == "completed"
         assert codec.decode(view.final_output) == "by hand"
         seen = await rig.engine.get(execution_id, steps=True)
@@ -195,7 +199,7 @@ async def test_a_given_value_is_the_result_of_the_step(tmp_path):
 async def test_a_purge_ends_the_execution_with_the_error_of_the_step(tmp_path):
     async with running(tmp_path, plans(), behave=Sink()) as rig:
         await dead(rig)
-        view = await change_one(engine_of(rig.engine).ask, "dl-1", "purge")
+        view = await change_one(engine_of(rig.engine).call_leader, "dl-1", "purge")
         assert (view.status, view.error.message) == ("failed", "no stock of 7")
 
 
@@ -204,10 +208,10 @@ async def test_an_edit_is_refused_with_its_reason_where_it_would_not_be_sound(tm
     plan = make_plan([Seg(effect="write", policy=policy)])
     async with running(tmp_path, {"plan": plan}, behave=lambda task: failed("s0")) as rig:
         await dead(rig)
-        assert (await engine_of(rig.engine).ask(GetLetter("dl-1"))).no_edit == transcribed()
+        assert (await engine_of(rig.engine).call_leader(GetDeadLetter("dl-1"))).no_edit == transcribed()
         with pytest.raises(Conflict, check=transcribed()):
-            await change_one(engine_of(rig.engine).ask, "dl-1", "redrive", codec.encode(1.0))
-        assert (await engine_of(rig.engine).ask(GetLetter("dl-1"))).id == "dl-1"
+            await change_one(engine_of(rig.engine).call_leader, "dl-1", "redrive", codec.encode(1.0))
+        assert (await engine_of(rig.engine).call_leader(GetDeadLetter("dl-1"))).id == "dl-1"
 
 
 async def test_a_paused_step_is_listed_apart_and_redriven_alike(tmp_path):
@@ -216,19 +220,21 @@ async def test_a_paused_step_is_listed_apart_and_redriven_alike(tmp_path):
         (execution_id,) = await dead(rig, plan="other")
         await dead(rig)
         assert (await rig.engine.get(execution_id)).status == "paused"
-        (letter,) = (await engine_of(rig.engine).ask(ListLetters(LetterFilter(kind="pause")))).items
+        (letter,) = (
+            await engine_of(rig.engine).call_leader(ListDeadLetters(DeadLetterFilter(kind="pause")))
+        ).items
         assert (letter.execution_id, letter.expires) == (execution_id, None)
         assert rig.engine.stats()["dead_letters"]["paused"] == 1
         assert rig.engine.stats()["dead_letters"]["waiting"] == 1
         sink.fails = False
-        await change_one(engine_of(rig.engine).ask, letter.id, "redrive")
+        await change_one(engine_of(rig.engine).call_leader, letter.id, "redrive")
         assert (await rig.engine.get(execution_id, wait_s=5)).status == "completed"
 
 
 async def test_a_dry_run_counts_shows_some_and_does_nothing(tmp_path):
     async with running(tmp_path, plans(), behave=Sink()) as rig:
         await dead(rig, 8)
-        changes = await change_all(engine_of(rig.engine).ask, "purge", ALL, dry_run=True)
+        changes = await change_all(engine_of(rig.engine).call_leader, "purge", ALL, dry_run=True)
         assert (changes.matched, changes.done, changes.up_to, changes.dry_run) == (8, 0, 8, True)
         assert [letter.id for letter in changes.sample] == ["dl-8", "dl-7", "dl-6", "dl-5", "dl-4"]
         assert len(rig.engine.replica.state.deadletters) == 8
@@ -239,17 +245,21 @@ async def test_many_are_redriven_by_a_filter_in_bounded_commands_each_once(tmp_p
     async with running(tmp_path, plans(), behave=sink) as rig:
         await dead(rig, 1203)
         await dead(rig, 5, plan="other")
-        changes = await change_all(engine_of(rig.engine).ask, "redrive", LetterFilter(queue="default"))
+        changes = await change_all(
+            engine_of(rig.engine).call_leader, "redrive", DeadLetterFilter(queue="default")
+        )
         assert (changes.matched, changes.done) == (1203, 1203)
         await until(lambda: rig.engine.replica.state.deadletters.totals.made >= 2 * 1203 + 5)
         keys = [key for key, _ in sink.got]
         assert len(keys) == len(set(keys)) == 2 * 1203 + 5, "those that failed again were not taken twice"
         again = await change_all(
-            engine_of(rig.engine).ask, "redrive", LetterFilter(up_to=changes.up_to, kind="dead_letter")
+            engine_of(rig.engine).call_leader,
+            "redrive",
+            DeadLetterFilter(up_to=changes.up_to, kind="dead_letter"),
         )
         assert (again.matched, again.done) == (0, 0)
         sink.fails = False
-        purged = await change_all(engine_of(rig.engine).ask, "purge", ALL)
+        purged = await change_all(engine_of(rig.engine).call_leader, "purge", ALL)
         assert purged.done == 1208
         assert rig.engine.replica.state.executions == {}
 
@@ -259,13 +269,15 @@ async def test_letters_and_their_age_survive_a_restart_from_the_log_and_from_the
     settings = Settings(limits=Limits(dead_letters=DeadLetterLimits(keep_s=0.5)))
     async with running(tmp_path, plans(), log=log, behave=sink, settings=settings) as rig:
         (redriven,) = await dead(rig)
-        await change_one(engine_of(rig.engine).ask, "dl-1", "redrive", codec.encode({"order": "edited"}))
+        await change_one(
+            engine_of(rig.engine).call_leader, "dl-1", "redrive", codec.encode({"order": "edited"})
+        )
         await until(lambda: len(rig.engine.replica.state.deadletters), every_s=0)
         await rig.engine.flush()
         (execution_id,) = await dead(rig)
-        before = (await engine_of(rig.engine).ask(ListLetters(ALL))).items
+        before = (await engine_of(rig.engine).call_leader(ListDeadLetters(ALL))).items
     async with running(tmp_path, plans(), log=log, behave=sink, settings=settings) as rig:
-        assert (await engine_of(rig.engine).ask(ListLetters(ALL))).items == before
+        assert (await engine_of(rig.engine).call_leader(ListDeadLetters(ALL))).items == before
         check_invariants(rig.engine.replica.state)
         assert before[1].payload.is_edited
         assert (await rig.engine.get(execution_id, wait_s=5)).status == "failed", "by its age"
@@ -276,20 +288,20 @@ async def test_letters_and_their_age_survive_a_restart_from_the_log_and_from_the
 async def test_a_letter_that_an_earlier_command_took_is_known_by_its_history(tmp_path):
     async with running(tmp_path, plans(), behave=Sink()) as rig:
         (execution_id,) = await dead(rig)
-        purge = ChangeLetter("purge", "dl-1", execution_id)
-        assert (await purge.answer(rig.engine, in_doubt=False)).status == "failed"
-        assert (await purge.answer(rig.engine, in_doubt=True)).status == "failed"
+        purge = ChangeDeadLetter("purge", "dl-1", execution_id)
+        assert (await purge.execute(rig.engine, in_doubt=False)).status == "failed"
+        assert (await purge.execute(rig.engine, in_doubt=True)).status == "failed"
         for other in (
             (purge, False),
-            (ChangeLetter("redrive", "dl-1", execution_id), True),
-            (ChangeLetter("purge", "dl-1", "f" * 26), True),
+            (ChangeDeadLetter("redrive", "dl-1", execution_id), True),
+            (ChangeDeadLetter("purge", "dl-1", "f" * 26), True),
         ):
             with pytest.raises(NotFound, match="dl-1"):
-                await other[0].answer(rig.engine, in_doubt=other[1])
+                await other[0].execute(rig.engine, in_doubt=other[1])
 
 
 def test_an_edited_item_leaves_what_else_the_round_knows_as_it_is() -> None:
-    big = Reference(b"\x07" * 32, 100_000, 0xDA)
+    big = PayloadReference(b"\x07" * 32, 100_000, 0xDA)
     item = codec.encode({"item": 1.0, "index": 3.0, "outer": "OUTER"}).replace(
         codec.encode("OUTER"), big.encoded()
     )

@@ -9,8 +9,8 @@ from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
 from tests.ledger import Behaviour, Ledger, ledger
 from tests.marked import flow, node_options, step
 from tests.waiting import eventually
+from thaiyyal._transport.connection import ClusterConnection
 from thaiyyal.client import SyncClient
-from thaiyyal.connection import Connection
 
 DEAD_LETTER = {"policy": {"on_exhausted": "dead_letter"}}
 PRICE = step("price", "expression", expression="{n: 1}")
@@ -136,7 +136,7 @@ def test_an_input_edited_at_a_breakpoint_warns_and_gets_a_new_key(shop, name):
 
 
 def test_the_commands_work_without_the_fields_that_release_0_22_lacks(shop, monkeypatch):
-    call = Connection.call
+    call = ClusterConnection.call
 
     def stripped(value):
         if isinstance(value, dict):
@@ -150,7 +150,7 @@ def test_the_commands_work_without_the_fields_that_release_0_22_lacks(shop, monk
 
     letter = shop.letter(shop.order("old", 504, DEAD_LETTER))
     id = letter.execution_id
-    monkeypatch.setattr(Connection, "call", old_call)
+    monkeypatch.setattr(ClusterConnection, "call", old_call)
     for words in (("why", id), ("get", id), ("dead-letters", "list"), ("dead-letters", "show", letter.id)):
         shop.cli(*words)
     assert "pay" in shop.cli("fork", id, "price", "--paused").stderr

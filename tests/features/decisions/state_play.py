@@ -14,27 +14,27 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission
 from node.caller import Caller, acting_as
 from node.coordinator.clock import ClusterClock
-from node.coordinator.leader.calls import refusal_error
-from node.coordinator.leader.logins import Login
-from node.coordinator.leader.rights import Rights
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.leader.security.login_cache import LoginClaims
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.requests import AGREED, WAITING, Request
+from node.coordinator.state.auth.change_requests import AGREED, WAITING, ChangeRequest
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import State
 from node.errors import Conflict, Forbidden, NotFound, RequestInvalid, ThaiyyalError
-from node.features.decisions import questions as q
-from node.features.rules.state import PutRules
-from node.rights.judge import Thing
-from node.rights.permissions import Permission
+from node.features.access.policies.state import PutPolicies
+from node.features.approvals.change_requests import queries as q
 from tests.sim.coordinator.virtual import run
 from tests.unit.coordinator.plans import Machine, Seg, make_plan, put, start
 
 TENANT: Final = "default"
 WORK: Final = make_plan([Seg()], name="work")
-PAYOUT: Final = Thing("Workflow", "work")
+PAYOUT: Final = PolicyResource("Workflow", "work")
 _DOOR: Final = (
     '@id("%s") @agree("%d of %s") %s forbid (principal, action == Action::"workflows:write", resource);'
 )
@@ -124,7 +124,7 @@ class Play:
     def monotonic(self) -> float:
         return self.machine.now
 
-    wall = judged_wall = monotonic
+    wall = consensus_wall_time = monotonic
 
     def cluster_level(self) -> int:
         return LEVEL
@@ -132,12 +132,12 @@ class Play:
     def lead(self) -> None:
         """Another node leads: what was only in memory is gone."""
         self.cluster_clock.start(self.machine.now)
-        self.rights = Rights(lambda: self.state, self, self.cluster_clock)
+        self.rights = Authorizer(lambda: self.state, self, self.cluster_clock)
 
     async def propose(self, command: c.Command, *, size: int = 0) -> Any:
         """See Coordinator."""
         answer = self.machine.do(command, after=0.002).answers[0]
-        if isinstance(answer, ThaiyyalError | Refused):
+        if isinstance(answer, ThaiyyalError | CommandRefused):
             raise refusal_error(answer)
         return answer
 
@@ -146,10 +146,10 @@ class Play:
         return self.answer(replace(caller, asks="look"), question)
 
     def answer(self, caller: Caller, question: Any) -> Any:
-        answer: Callable[..., Coroutine[Any, Any, Any]] = question.answer
+        answer: Callable[..., Coroutine[Any, Any, Any]] = question.execute
         with acting_as(caller):
             try:
-                return run(answer(self, False) if isinstance(question, q.Change) else answer(self))
+                return run(answer(self, False) if isinstance(question, q.Mutation) else answer(self))
             except (Conflict, Forbidden, NotFound, RequestInvalid):
                 return None
 
@@ -180,7 +180,7 @@ class Play:
         if not doors:
             return
         self.count += 1
-        question = q.HoldCall(
+        question = q.SubmitChangeRequest(
             "putSchedule", "PUT /", "", b"\xc4\x00", str(PAYOUT), verdict.rules, True, f"k{self.count}"
         )
         view = self.answer(replace(caller, asks="workflows:write"), question)
@@ -194,7 +194,7 @@ class Play:
             return
         said, caller = self.said[number], self.caller(name)
         now = self.machine.now
-        view = self.ask(caller, q.Agree(number))
+        view = self.ask(caller, q.ApproveChangeRequestMutation(number))
         if view is None:
             return
         assert name != said.by, "nobody agrees to their own call"
@@ -219,7 +219,11 @@ class Play:
             return
         said = self.said[number]
         kind, name = self.one("refused", "withdrawn", "urgent"), self.one(said.by, *GROUPS)
-        question = q.Urgent(number, "it burns") if kind == "urgent" else q.End(number, kind)
+        question = (
+            q.ExpediteChangeRequestMutation(number, "it burns")
+            if kind == "urgent"
+            else q.EndChangeRequestMutation(number, kind)
+        )
         if self.ask(self.caller(name), question) is None:
             return
         if kind == "urgent":
@@ -241,10 +245,10 @@ class Play:
             name = self.one(*(self.said[number].agreed if number else ()), "bea")
             self.groups[name] = self.one("sales", "finance", "board")
             for kind_of_login in ("jwt", "cert"):
-                login = Login(
+                login = LoginClaims(
                     f"{kind_of_login}:{name}", {TENANT: "viewer"}, (self.groups[name],), self.machine.now
                 )
-                self.answer(self.caller(name), q.NoteLogin(login))
+                self.answer(self.caller(name), q.ReportLogin(login))
         elif kind == 2:
             self.lead()
         elif kind == 3:
@@ -260,7 +264,7 @@ class Play:
             _DOOR % (rule, needed, who, '@urgent("1h")' if is_urgent else "")
             for rule, needed, who, is_urgent in doors
         )
-        self.machine.do(PutRules(TENANT, text, known.revision if known is not None else 0, "ada"))
+        self.machine.do(PutPolicies(TENANT, text, known.revision if known is not None else 0, "ada"))
         self.doors = doors
 
     def some(self) -> int:
@@ -277,9 +281,9 @@ class Play:
             return
         number = ready[self.byte(len(ready))]
         node = Caller("node", TENANT, "admin", "local", everywhere=True)
-        view = self.answer(node, q.TakeUp(TENANT, number))
+        view = self.answer(node, q.GetApprovedChangeRequest(TENANT, number))
         if view is None:
-            self.answer(node, q.End(number, "void"))
+            self.answer(node, q.EndChangeRequestMutation(number, "void"))
             self.said[number].ended = "void"
             return
         self.count += 1
@@ -287,7 +291,10 @@ class Play:
         caller = replace(view.caller, agreed=rules, carries=number, carrier=f"c{self.count}")
         verdict = self.rights.verdict(caller, Permission.WRITE, PAYOUT)
         if verdict.answer == "held":  # rules have come since
-            said, more = self.said[number], self.answer(caller, q.AskMore(number, verdict.rules))
+            said, more = (
+                self.said[number],
+                self.answer(caller, q.RequireMoreApprovalsMutation(number, verdict.rules)),
+            )
             said.asked += tuple(door for door in self.doors if door[0] in verdict.rules)
             said.is_urgent = False
             self.forget_who_has_left(said)
@@ -295,7 +302,7 @@ class Play:
             said.until = more.until
             return
         if verdict.answer != "yes":
-            self.answer(node, q.End(number, "void"))
+            self.answer(node, q.EndChangeRequestMutation(number, "void"))
             self.said[number].ended = "void"
             return
         effects: list[c.Command] = [start(WORK, f"x{self.count}-{each}") for each in range(1 + self.byte(2))]
@@ -324,12 +331,12 @@ class Play:
             return  # its leader went away
         caller, number = carrying.caller, carrying.number
         said, before = self.said[number], self.state.requests.get((TENANT, number))
-        guard = c.CarryOut(TENANT, number, caller.carrier)
+        guard = c.ClaimChangeRequest(TENANT, number, caller.carrier)
         answers = self.machine.do(guard, command, after=0.002, by=caller).answers
-        if not isinstance(answers[1], Refused):
+        if not isinstance(answers[1], CommandRefused):
             self.has_effect(said, caller.carrier, before)
 
-    def has_effect(self, said: Said, carrier: str, before: Request | None) -> None:
+    def has_effect(self, said: Said, carrier: str, before: ChangeRequest | None) -> None:
         """The laws."""
         assert before is not None
         comes_late = said.is_urgent and said.ended == "refused" and carrier in said.carriers

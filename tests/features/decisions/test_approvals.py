@@ -12,8 +12,8 @@ from tests.decisions_rig import Deciding, deciding
 from tests.scenario.level2.test_decisions import waits
 from tests.scenario.level2.test_running import edges, node
 from tests.waiting import until
+from thaiyyal.api.approvals.decisions import Approval
 from thaiyyal.client import Client
-from thaiyyal.decisions import Approval
 
 
 @pytest.fixture
@@ -81,8 +81,8 @@ async def test_rules_say_whose_executions_are_there(it: Deciding) -> None:
 
 
 async def test_of_many_the_newest_are_told(it: Deciding, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.features.decisions.questions._LIST_MAX", 2)
-    monkeypatch.setattr("node.features.decisions.approvals._LOOK_SLICE", 1)
+    monkeypatch.setattr("node.features.approvals.change_requests.queries._LIST_MAX", 2)
+    monkeypatch.setattr("node.features.approvals.change_requests.pending_approvals._SCAN_SLICE", 1)
     ids = [await waiting(it, "expense") for _ in range(3)]
     async with it.client("ann", "operators") as ann:
         assert list(await of(ann)) == ids[:0:-1]

@@ -10,15 +10,19 @@ from typing import Any
 
 import pytest
 
-from node.api.call_reports import changes_nothing
+from node.api.audit.call_reports import is_read_only_route
 from node.caller import Caller, acting_as
-from node.coordinator.audit_log.wanted import Wanted
-from node.coordinator.state.audit_records import record_of
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.state.audit.audit_records import record_of
+from node.features.access.policies.queries import PutPoliciesRequest
 from node.features.api import routes
-from node.features.decisions import background, questions
-from node.features.decisions.questions import Agree, GetRequest, TakeUp
+from node.features.approvals.change_requests import background, queries
+from node.features.approvals.change_requests.queries import (
+    ApproveChangeRequestMutation,
+    GetApprovedChangeRequest,
+    GetChangeRequest,
+)
 from node.features.kv.api import put_value
-from node.features.rules.questions import PutRules
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
@@ -111,7 +115,7 @@ async def test_so_it_is_with_all_that_people_change_and_with_nothing_else(
 ) -> None:
     only = RULES.replace("forbid (principal, action ==", 'forbid (principal in Group::"authors", action ==')
     with acting_as(Caller("token:r (r)", "default", "admin", "recovery")):
-        await node.ask(PutRules("default", only))
+        await node.ask(PutPoliciesRequest("default", only))
     waits = {"language": 2, "nodes": [{"id": "a", "type": "approval", "data": {}}]}
     id = (await ask(node, "root admins", "POST", "/v1/executions", {"workflow": waits}))[1]["id"]
 
@@ -148,12 +152,12 @@ def test_every_route_that_changes_something_by_its_name_says_what() -> None:
     # What waits is the call of registerWorkflow inside: tests/features/templates/test_using.py
     registering = {"useTemplate", "updateFromTemplate"}
     for route in routes():
-        is_never_held = changes_nothing(route) or route.is_dry_run or route.permission in ("open", "look")
+        is_never_held = is_read_only_route(route) or route.is_dry_run or route.permission in ("open", "look")
         is_never_held |= route.name in registering
         if "{" in route.path and not is_never_held:
             # the leader names the workflow of a release: tests/features/releases, optimizing/test_trying.py
-            of_releases = ("node.features.releases.api", "node.features.optimizing.api")
-            is_of_workflow = route.thing == "Workflow id" or route.handler.__module__ in of_releases
+            of_releases = ("node.features.workflows.releases.api", "node.features.optimizer.api")
+            is_of_workflow = route.resource == "Workflow id" or route.handler.__module__ in of_releases
             assert route.row or is_of_workflow or route.name in never_changed, route.request
 
 
@@ -162,8 +166,8 @@ async def test_of_two_changes_that_are_agreed_to_at_once_the_second_is_void(node
         assert (await ask(node, "art authors", "PUT", "/v1/kv/a", {"value": value}))[0] == 202
     with acting_as(Caller("jwt:fay", "default", "viewer", "jwt", groups=("finance",))):
         for number in (1, 2):
-            await node.ask(Agree(number))
-    outcomes = await asyncio.gather(*[node.decisions.carry_out("default", number) for number in (1, 2)])
+            await node.ask(ApproveChangeRequestMutation(number))
+    outcomes = await asyncio.gather(*[node.decisions.execute("default", number) for number in (1, 2)])
     assert [outcome[:4] for outcome in outcomes] == ["done", "void"]
     assert (await ask(node, "root admins", "GET", "/v1/kv/a"))[1]["value"] == 1
 
@@ -182,7 +186,7 @@ async def test_who_agrees_sees_what_stands_there(node: Deciding, path: str, old:
     forbid (principal in Group::"authors", action in [Action::"workflows:write", Action::"executions:operate"],
       resource);"""
     with acting_as(Caller("token:r (r)", "default", "admin", "recovery")):
-        await node.ask(PutRules("default", door))
+        await node.ask(PutPoliciesRequest("default", door))
     _, first = await ask(node, "art authors", "PUT", path, new)
     assert (await ask(node, "bea board", "GET", f"/v1/decisions/{first['request']}"))[1]["before"] is None
     assert (await ask(node, "root admins", "PUT", path, old))[0] == 200
@@ -219,7 +223,7 @@ async def test_a_rule_that_shows_on_the_way_asks_its_people_too(node: Deciding) 
     free = '@id("free") @agree("1 of board") forbid (principal, action, resource == Workflow::"free");'
     text = RULES.replace('Group::"authors"', 'Group::"nobody"') + free
     with acting_as(Caller("token:r (r)", "default", "admin", "recovery")):
-        await node.ask(PutRules("default", text))
+        await node.ask(PutPoliciesRequest("default", text))
     decision = await agreed(node, "POST", "/v1/workflows", {"id": "payout", "workflow": STARTS_PAYOUT})
     assert (decision["status"], decision["waits_for"]) == ("waiting", ["1 of board"])
     assert (await ask(node, "root admins", "GET", "/v1/workflows/payout"))[1]["version"] == 1
@@ -270,8 +274,8 @@ async def test_a_fault_in_one_call_keeps_no_other_from_its_turn(
         return await (broken if call.parameters["key"] == "a" else handler)(call)
 
     monkeypatch.setattr(put_value, "handler", mended)
-    monkeypatch.setattr(background, "LOOK_S", 0.01)
-    monkeypatch.setattr(questions, "TURN_S", 0.0)
+    monkeypatch.setattr(background, "POLL_S", 0.01)
+    monkeypatch.setattr(queries, "TAKEOVER_DELAY_S", 0.0)
     looking = asyncio.create_task(node.decisions.run())
 
     async def is_done() -> bool:
@@ -287,7 +291,7 @@ async def test_a_fault_in_one_call_keeps_no_other_from_its_turn(
 async def test_nobody_waits_for_an_execution_that_others_agreed_to(
     node: Deciding, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(background, "CARRY_OUT_S", 0.2)
+    monkeypatch.setattr(background, "EXECUTE_TIMEOUT_S", 0.2)
     step = {"id": "a", "type": "approval", "data": {}}
     slow = {"id": "slow", "workflow": {"language": 2, "nodes": [step]}}
     status, answer = await ask(node, "root admins", "POST", "/v1/workflows", slow)
@@ -315,8 +319,8 @@ async def test_two_nodes_that_come_to_a_call_do_it_once(node: Deciding) -> None:
     status, _ = await ask(node, "art authors", "POST", "/v1/executions", {"workflow_id": "payout"})
     assert status == 202
     with acting_as(Caller("jwt:fay", "default", "viewer", "jwt", groups=("finance",))):
-        await node.ask(Agree(1))
-    outcomes = await asyncio.gather(*[node.decisions.carry_out("default", 1) for _ in range(3)])
+        await node.ask(ApproveChangeRequestMutation(1))
+    outcomes = await asyncio.gather(*[node.decisions.execute("default", 1) for _ in range(3)])
     assert all(outcome.startswith("done") for outcome in outcomes), outcomes
     assert len((await ask(node, "root admins", "GET", "/v1/executions"))[1]["executions"]) == 1
 
@@ -384,7 +388,7 @@ async def test_no_other_node_leaves_instead_of_the_one_that_was_asked(node: Deci
     assert (status, waits["send_again"]) == (202, True)
     _, decision = await ask(node, "fay finance", "POST", f"/v1/decisions/{waits['request']}/agree")
     assert (decision["status"], decision["request"]["headers"]) == ("agreed", {"Node": "n1"})
-    assert await node.ask(questions.Unfinished()) == []
+    assert await node.ask(queries.ListUnexecutedChangeRequests()) == []
 
 
 async def test_a_call_is_repeated_under_its_key_and_a_changed_one_is_another(node: Deciding) -> None:
@@ -439,7 +443,7 @@ async def test_the_audit_log_tells_who_agreed_to_what_and_what_became_of_it(node
     await agreed(node, "PUT", "/v1/kv/a", {"value": 1})
     await agreed(node, "PUT", "/v1/kv/a", {"valeu": 1})
     log = node.level2.engine.audit_log
-    found = await log.oldest(Wanted(tenant="default"), after=0, up_to=(await log.head()).number)
+    found = await log.oldest(AuditRecordFilter(tenant="default"), after=0, up_to=(await log.head()).number)
     records = list(map(record_of, found.texts))
     lines = [(each.who, each.action, each.target, each.about, each.request) for each in records]
     about = "putValue for the tenant by jwt:art"
@@ -451,7 +455,7 @@ async def test_the_audit_log_tells_who_agreed_to_what_and_what_became_of_it(node
 async def test_the_audit_log_has_what_was_done_and_not_what_waits(
     node: Deciding, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(put_value, "is_told", True)  # as a route that leaves no command
+    monkeypatch.setattr(put_value, "is_audited", True)  # as a route that leaves no command
     await agreed(node, "PUT", "/v1/kv/a", {"value": 1})
     calls = [each for each in node.told if each.action != "useLogin"]
     assert [(each.caller.request_id, each.action, each.outcome) for each in calls] == [
@@ -474,9 +478,9 @@ async def test_a_login_is_as_fresh_as_it_was_when_somebody_asked(
     status, _ = await ask(node, "art authors", "PUT", "/v1/kv/a", {"value": 1})
     assert status == 202
     with acting_as(Caller("jwt:fay", "default", "viewer", "jwt", groups=("finance",))):
-        await node.ask(Agree(1))
-        before = await node.ask(GetRequest(1))
+        await node.ask(ApproveChangeRequestMutation(1))
+        before = await node.ask(GetChangeRequest(1))
         now = clock.now
         monkeypatch.setattr(clock, "now", lambda: now() + 3600.0)
-        later = await node.ask(TakeUp("default", 1))
+        later = await node.ask(GetApprovedChangeRequest("default", 1))
     assert later.caller.login_at - before.caller.login_at == pytest.approx(3600.0, abs=60.0)

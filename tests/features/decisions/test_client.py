@@ -16,8 +16,8 @@ from node.errors import Unavailable
 from tests.decisions_rig import ONCE, Deciding, ask, deciding, token
 from tests.transcripts import transcribed
 from thaiyyal import NotDone, SyncClient, WaitsForAgreement, WhenHeld
+from thaiyyal.api.approvals.decisions import Approval, parse_approval_id
 from thaiyyal.client import AnswerLost, ApiError, Client, RetrySettings
-from thaiyyal.decisions import Approval, signal_of
 
 RULES = """
 @id("payouts") @agree("1 of finance")
@@ -114,9 +114,9 @@ async def test_the_blocking_client_has_the_same(node: Deciding) -> None:
 @pytest.mark.parametrize("signal", ["approval:boss", "paid", "approval:signal:x", "signal:x", "approval:a/b"])
 def test_the_id_of_an_approval_leads_to_its_signal(signal: str) -> None:
     approval = Approval("0001", "expense", "boss", signal, "", None, (), 1, {})
-    assert signal_of(approval.id) == ("0001", signal)
+    assert parse_approval_id(approval.id) == ("0001", signal)
     assert (approval.id == "0001/boss") == (signal == "approval:boss")
-    assert signal_of("rq-17") == ("rq-17", "")
+    assert parse_approval_id("rq-17") == ("rq-17", "")
 
 
 def asking(node: Deciding, group: str = "authors", address: str = "", **when: Any) -> Client:
@@ -240,7 +240,7 @@ async def test_a_start_that_was_refused_does_not_seem_to_wait_under_its_key(node
 async def test_a_call_that_left_no_answer_is_not_taken_for_one_that_failed(
     node: Deciding, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("thaiyyal.decisions._answer_wait_s", 0.01)
+    monkeypatch.setattr("thaiyyal.api.approvals.decisions._response_wait_s", 0.01)
     async with proxy(node, lambda path, status, body: (status, body | {"answer": None})) as address:
         with pytest.raises(AnswerLost, check=transcribed("rq-1")):
             await decided(node, lambda art: art.start(workflow_id="payout"), address=address)
@@ -278,7 +278,7 @@ async def test_a_call_that_is_sent_again_and_loses_its_answer_waits_for_no_secon
         await root.register_workflow(workflow("1"), workflow_id="free")
         await root.schedules.put("hook", {"workflow": "free", "when": {"hook": True}})
         await root.access.put_rules((await root.access.rules())["text"] + door)
-    let_through = node.decisions._let_through
+    let_through = node.decisions._execute_resent
 
     async def loses(*given: Any) -> Any:
         await let_through(*given)
@@ -289,7 +289,7 @@ async def test_a_call_that_is_sent_again_and_loses_its_answer_waits_for_no_secon
             asyncio.create_task(ask(node, "fay finance", "POST", f"/v1/decisions/{held.request}/agree"))
         )
 
-    monkeypatch.setattr(node.decisions, "_let_through", loses)
+    monkeypatch.setattr(node.decisions, "_execute_resent", loses)
     tasks: list[asyncio.Task[Any]] = []
     when = WhenHeld(wait=True, on_wait=agree)
     async with Client(node.address, token=token("pat", "authors", "partners"), when_held=when) as pat:

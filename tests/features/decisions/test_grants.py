@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.state.api_tokens import ApiToken
+from node.coordinator.state.auth.api_tokens import ApiToken
 from node.errors import Forbidden
-from node.features.access.leader import Admitting
-from node.features.rules.background import CallRights
+from node.features.access.policies.background import CallAuthorizationService
+from node.features.access.tokens.leader import AccessRegistry
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.transcripts import transcribed
 
@@ -53,7 +53,7 @@ async def test_so_it_is_with_a_role_that_an_admin_agrees_to(node: Deciding, give
 
 async def test_a_token_made_by_a_role_for_a_time_ends_with_it(node: Deciding) -> None:
     assert (await ask(node, "ada admins", "POST", "/v1/access/grants", GIVEN))[0] == 201
-    admitting = Admitting(node.level2.engine)
+    admitting = AccessRegistry(node.level2.engine)
     token = ApiToken("4f1c", b"", "ci", "default", "viewer", 0.0, 0.0)
     with acting_as(Caller("jwt:max", "default", "viewer", "jwt")):
         made = await admitting.create(token, ttl_s=86_400.0)
@@ -114,7 +114,7 @@ async def test_who_is_admin_for_an_hour_makes_no_other_admin_who_could_make_it_l
         acting_as(Caller("jwt:max", "default", "viewer", "jwt")),
         pytest.raises(Forbidden, check=transcribed()),
     ):
-        await Admitting(node.level2.engine).create(
+        await AccessRegistry(node.level2.engine).create(
             ApiToken("4f1c", b"", "me", "default", "admin", 0.0, 0.0), 60.0
         )
 
@@ -128,11 +128,11 @@ async def test_a_guest_who_asks_for_roles_takes_little_room(node: Deciding) -> N
 
 async def test_a_grant_says_when_it_was_last_used(node: Deciding) -> None:
     async def used() -> list[bool]:
-        await rights.tell_uses()
+        await rights.report_grant_usage()
         found = (await ask(node, "ada admins", "GET", "/v1/access/grants"))[1]["grants"]
         return [each["used_at"] is not None for each in found]
 
-    rights = CallRights(node.ask, node.level2.engine.rights)
+    rights = CallAuthorizationService(node.ask, node.level2.engine.authorizer)
     for who, for_s in (("jwt:max", 3600), ("jwt:sue", 7200)):
         await ask(node, "ada admins", "POST", "/v1/access/grants", {**GIVEN, "who": who, "for_s": for_s})
     await ask(node, "ada admins", "GET", "/v1/access/why?who=sue&permission=audit:read")

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.rights.rules import RulesInvalid, read
+from node.authorization.policies import PoliciesInvalid, parse_policies
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.transcripts import transcribed
 
@@ -42,8 +42,8 @@ async def put(node: Deciding, who: str, text: str, where: str = "access") -> tup
     ],
 )
 def test_a_rule_that_people_agree_for_has_a_name_of_its_own(rule: str) -> None:
-    with pytest.raises(RulesInvalid, check=transcribed()):
-        read(rule)
+    with pytest.raises(PoliciesInvalid, check=transcribed()):
+        parse_policies(rule)
 
 
 async def test_a_rule_of_all_tenants_does_not_stand_in_for_one_with_its_name(node: Deciding) -> None:

@@ -11,17 +11,17 @@ from msgspec.structs import replace
 from node.caller import person_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.limits import DraftLimits, Limits
 from node.errors import NotFound
-from node.features.drafts import questions
-from node.features.drafts.background import Expiry
-from node.features.drafts.state import DRAFTS, DiscardDraft, DraftAbout, ExpireDrafts, PutDraft
+from node.features.editor.drafts import queries
+from node.features.editor.drafts.background import DraftExpiryService
+from node.features.editor.drafts.state import DRAFTS, DiscardDraft, DraftSummary, ExpireDrafts, PutDraft
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import Machine, chain
 from tests.unit.coordinator.rig import running
 
-ABOUT = DraftAbout("", 0, "", 0, 1)
+ABOUT = DraftSummary("", 0, "", 0, 1)
 DAY = 86_400.0
 
 
@@ -31,7 +31,7 @@ def put(id: str = "a", revision: str = "r1", replaces: list[str] | None = None, 
 
 def refusal(machine: Machine, command: c.Command, after: float = 0.0) -> str:
     answer = machine.do(command, after=after).answers[-1]
-    return (answer.limit or answer.code) if isinstance(answer, Refused) else ""
+    return (answer.limit or answer.code) if isinstance(answer, CommandRefused) else ""
 
 
 def limited(**limits: Any) -> Machine:
@@ -97,13 +97,13 @@ def test_a_draft_ends_thirty_days_after_its_last_change():
 async def test_a_draft_whose_time_is_up_is_not_there_and_the_leader_frees_its_room(tmp_path: Path):
     settings = Settings(limits=Limits(drafts=DraftLimits(keep_s=0.0)))
     async with running(tmp_path, {}, settings=settings, level=6) as rig:
-        ask = engine_of(rig.engine).ask
-        await ask(questions.PutDraft("t", "ann", "a", "r1", None, ABOUT, b"\x01"))
-        assert (await ask(questions.ListDrafts("t", "ann"))).drafts == []
+        ask = engine_of(rig.engine).call_leader
+        await ask(queries.PutDraftMutation("t", "ann", "a", "r1", None, ABOUT, b"\x01"))
+        assert (await ask(queries.ListDrafts("t", "ann"))).drafts == []
         with pytest.raises(NotFound):
-            await ask(questions.GetDraft("t", "ann", "a"))
+            await ask(queries.GetDraft("t", "ann", "a"))
         assert DRAFTS.of(rig.engine.state)
-        await Expiry(rig.engine).look()
+        await DraftExpiryService(rig.engine).expire_drafts()
         assert not DRAFTS.of(rig.engine.state)
 
 

@@ -2,14 +2,14 @@ from __future__ import annotations
 
 import pytest
 
-from node.identity.identity import found_cluster
-from node.identity.seals import signer_of
+from node.identity.chain_signatures import signer_of
+from node.identity.identity import bootstrap_cluster
 from tests.features.erasure.rig import in_office
 
 
 @pytest.fixture(scope="session")
 def founder(tmp_path_factory):
-    return found_cluster(tmp_path_factory.mktemp("founder"), node_id="n1")
+    return bootstrap_cluster(tmp_path_factory.mktemp("founder"), node_id="n1")
 
 
 @pytest.fixture

@@ -9,24 +9,24 @@ import time
 from node.coordinator.clock import SystemClock
 from node.coordinator.run import commands as core
 from node.coordinator.settings import Settings
-from node.coordinator.state.holds import Hold
+from node.coordinator.state.cluster.members import ClusterMember
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.key_rows import KeyRow
-from node.coordinator.state.members import Member
-from node.features.erasure import questions as q
-from node.features.erasure import state as c
-from node.features.erasure.erasing import Erasing
-from node.features.erasure.retention import Retention
-from node.features.erasure.rows import SCRUBS
-from node.values.class_keys import digests_of, new_seed
-from node.values.marked import classes_text
+from node.coordinator.state.privacy.key_rows import KeyRow
+from node.coordinator.state.privacy.legal_holds import LegalHold
+from node.features.privacy.erasure import queries as q
+from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.driver import ErasureDriver
+from node.features.privacy.erasure.retention import RetentionSweeper
+from node.features.privacy.erasure.rows import SCRUBS
+from node.language.messages import NewDataKey, RetryPolicy, StepPolicy
+from node.values.class_keys import hash_subjects, new_seed
+from node.values.classified_format import encode_classes
 from tests.unit.coordinator import plans
 from tests.unit.coordinator.rig import running
-from workflow.messages import NewKey, RetryPolicy, StepPolicy
 
 DAY = 86_400.0
 TENANT = "default"
-ANN, BOB, CEM = (digests_of(b"key", [f"{name}@example.org"]) for name in ("ann", "bob", "cem"))
+ANN, BOB, CEM = (hash_subjects(b"key", [f"{name}@example.org"]) for name in ("ann", "bob", "cem"))
 CLASSES = ("payment", "personal")
 PLAN = plans.chain(1, policy=StepPolicy(retry=RetryPolicy(max_attempts=1), on_exhausted="dead_letter"))
 _numbers = itertools.count(1)
@@ -43,7 +43,7 @@ class MovedClock:
 class Office:
     def __init__(self, leader):
         self.leader, self.state, self.do = leader, leader.state, leader.propose
-        self.erasing, self.retention = Erasing(leader), Retention(leader)
+        self.erasing, self.retention = ErasureDriver(leader), RetentionSweeper(leader)
 
     def wait(self, seconds):
         self.leader.clock.ahead_s += seconds
@@ -52,7 +52,7 @@ class Office:
         """The row of an execution that has just ended."""
         id, now = next(_numbers).to_bytes(13, "big"), int(self.leader.cluster_clock.now())
         self.state.key_rows.add(
-            id, KeyRow(TENANT, classes_text(CLASSES), new_seed(), subjects, workflow, now, **more)
+            id, KeyRow(TENANT, encode_classes(CLASSES), new_seed(), subjects, workflow, now, **more)
         )
         return id
 
@@ -65,7 +65,7 @@ class Office:
 
     async def start(self, subjects, **more):
         id = next(_numbers).to_bytes(13, "big")
-        start = plans.start(PLAN, id.hex(), row=NewKey(id, new_seed(), subjects, CLASSES), **more)
+        start = plans.start(PLAN, id.hex(), row=NewDataKey(id, new_seed(), subjects, CLASSES), **more)
         await self.do(start, first=plans.put(PLAN))
         return id
 
@@ -75,18 +75,18 @@ class Office:
     async def join(self, node):
         _, token = await self.leader.create_token("voter", 60, 1)
         await self.leader.admit(
-            token.hash, Member(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=c.LEVEL)
+            token.hash, ClusterMember(node, f"{node}:1", "", "voter", "1", 1, None, {}, level=c.FEATURE_LEVEL)
         )
 
     async def hold(self, name, **what):
-        return await self.do(c.PutHold(TENANT, name, Hold("court", "lea", **what)))
+        return await self.do(c.PutLegalHold(TENANT, name, LegalHold("court", "lea", **what)))
 
     async def release(self, name):
-        await self.do(c.ReleaseHold(TENANT, name))
+        await self.do(c.ReleaseLegalHold(TENANT, name))
 
     async def ask(self, subject, *, now=False, shared=False, key=""):
-        change = q.AskErasure(TENANT, subject, "request", now, shared, key or str(next(_numbers)))
-        return int((await change.answer(self.leader, False))["id"][3:])
+        change = q.RequestErasureMutation(TENANT, subject, "request", now, shared, key or str(next(_numbers)))
+        return int((await change.execute(self.leader, False))["id"][3:])
 
     async def erase(self, subject, **how):
         return await self.step(await self.ask(subject, **how))
@@ -97,7 +97,7 @@ class Office:
         await self.erasing.step()
         check_invariants(self.state)
         self.state.holds.check_invariants()
-        return await q.GetErasure(TENANT, number).answer(self.leader)
+        return await q.GetErasure(TENANT, number).execute(self.leader)
 
     async def confirm(self, node):
         await self.do(c.ConfirmScrub(node, SCRUBS.of(self.state).last.number))
@@ -116,6 +116,6 @@ def waits(erasure):
 @contextlib.asynccontextmanager
 async def in_office(directory, signer=None, log=None, **settings):
     given = {"settings": Settings(**settings), "clock": MovedClock(), "log": log}
-    async with running(directory, {"plan": PLAN}, capacity=0, level=c.LEVEL, **given) as rig:
+    async with running(directory, {"plan": PLAN}, capacity=0, level=c.FEATURE_LEVEL, **given) as rig:
         rig.engine.signer = lambda: signer
         yield Office(rig.engine)

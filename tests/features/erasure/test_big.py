@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.state.data_classes import DataClass
-from node.coordinator.state.key_rows import KeyRows
+from node.coordinator.state.privacy.data_classes import DataClass
+from node.coordinator.state.privacy.key_rows import KeyRows
 from node.errors import NotLeader
-from node.features.erasure import state as c
-from node.features.erasure.batches import ROWS_AT_ONCE
+from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
 from tests.features.erasure.rig import ANN, DAY, TENANT, waits
 
-PEOPLE = [b"m" + n.to_bytes(3, "big") + bytes(7) for n in range(3 * ROWS_AT_ONCE)]
+PEOPLE = [b"m" + n.to_bytes(3, "big") + bytes(7) for n in range(3 * ROWS_PER_BATCH)]
 
 
 @pytest.fixture
@@ -38,13 +38,13 @@ async def test_a_person_leaves_a_big_batch_in_small_steps_and_the_others_keep_th
     erased = (await office.erase(ANN, shared=True))["erased"]
     assert (erased["executions"], erased["items"], office.opens(batch, of_ann)) == (1, 1, [False, False])
     assert [office.state.key_rows.part(each, "payment") for each in others] == before
-    assert reads() < 2 * ROWS_AT_ONCE
+    assert reads() < 2 * ROWS_PER_BATCH
 
 
 async def test_a_hold_that_comes_between_these_steps_keeps_all(office):
     rows = office.batch(ANN, *PEOPLE)
     await office.ask(ANN, shared=True)
-    assert await office.do(c.EraseRows(TENANT, 1, [rows[1]])) == 0
+    assert await office.do(c.EraseKeyRows(TENANT, 1, [rows[1]])) == 0
     await office.hold("case", subject=PEOPLE[-1])
     assert waits(await office.step()) == {"holds": ["case"]}
     assert all(office.opens(*rows))
@@ -59,7 +59,7 @@ async def test_a_big_batch_has_its_times_in_small_steps_also_where_a_leader_stop
     rows = office.batch(*PEOPLE)
     await office.leader.flush()
     for name in "payment", "personal":
-        await office.do(c.PutClass(TENANT, name, DataClass(DAY)))
+        await office.do(c.PutDataClass(TENANT, name, DataClass(DAY)))
     office.wait(2 * DAY)
 
     async def only_one(command, **more):
@@ -76,7 +76,7 @@ async def test_a_big_batch_has_its_times_in_small_steps_also_where_a_leader_stop
     office.wait(29 * DAY)
     await office.retention.sweep()
     assert office.state.key_rows.page() == []
-    assert reads() < 2 * ROWS_AT_ONCE
+    assert reads() < 2 * ROWS_PER_BATCH
 
 
 @pytest.mark.parametrize("how", ["erased", "expired", "held"])
@@ -94,7 +94,7 @@ async def test_sub_workflows_that_all_reach_each_other_are_not_read_once_for_eac
         await office.hold("case", subject=ANN)
     for _ in range(300):
         rows.append(office.ended(ANN, feeds=(rows[0],), follows=rows[0]))
-        office.state.holds.look()
+        office.state.holds.advance_index()
     if how == "expired":
         office.wait(31 * DAY)
         await office.retention.sweep()

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.key_rows import decode_row
-from node.features.audit.verify import read_authorities
-from node.features.erasure.receipts import verified
+from node.coordinator.state.privacy.key_rows import decode_row
+from node.features.audit.log.verification.export_verifier import read_authorities
+from node.features.privacy.erasure.receipts import verify_receipt
 from tests.cluster_process import running_cluster
 from tests.marked import Person, flow, node_options, step
 from tests.waiting import eventually
@@ -110,7 +110,7 @@ def test_an_erasure_survives_the_death_of_its_leader(cluster, moment):
 
     assert files_with(cluster, *secrets) == []
     authorities = read_authorities((leader.data_dir / "security/ca.crt").read_bytes())
-    receipt = verified(json.dumps(document).encode(), authorities).receipt
+    receipt = verify_receipt(json.dumps(document).encode(), authorities).receipt
     assert (receipt["erased"]["executions"], receipt["terminated"]) == (ENDED + 1, 1)
     assert {each["id"] for each in receipt["voters"]} == set(cluster.ids.values())
     assert all("erased" in other.inputs(each)["email"] for each in [live, *ended[::50], ended[-1]])

@@ -13,17 +13,17 @@ from node.coordinator.run import commands as core
 from node.coordinator.state.limits import DataLimits, Limits
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotLeader, StorageFull
-from node.features.audit.verify import read_authorities
-from node.features.backup.state import BeginAgain
-from node.features.erasure import questions as q
-from node.features.erasure import state as c
-from node.features.erasure.background import Eraser
-from node.features.erasure.batches import ROWS_AT_ONCE
-from node.features.erasure.naming import is_named
-from node.features.erasure.receipts import verified
-from node.features.erasure.rows import ERASURES, OPEN, SCRUBS
-from node.identity.identity import found_cluster
-from node.identity.seals import SealInvalid
+from node.features.audit.log.verification.export_verifier import read_authorities
+from node.features.backup.state import ResumeAfterRestore
+from node.features.privacy.erasure import queries as q
+from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.background import ErasureService
+from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
+from node.features.privacy.erasure.receipts import verify_receipt
+from node.features.privacy.erasure.rows import ERASURES, OPEN, SCRUBS
+from node.features.privacy.erasure.subject_digests import mentions_subject
+from node.identity.chain_signatures import SignedHeadInvalid
+from node.identity.identity import bootstrap_cluster
 from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, waits
 from tests.transcripts import transcribed
 
@@ -69,7 +69,7 @@ async def test_a_voter_that_is_away_is_named_until_it_confirms_or_is_removed(off
 async def test_after_a_restore_the_disks_are_scrubbed_again(office):
     await office.erase(ANN, now=True)
     await office.confirm("n1")
-    await office.do(BeginAgain())
+    await office.do(ResumeAfterRestore())
     assert waits(await office.step()) == {"voters": ["n1"]}
     await office.confirm("n1")
     assert (await office.step())["receipt"]["receipt"]["restored"]
@@ -78,7 +78,7 @@ async def test_after_a_restore_the_disks_are_scrubbed_again(office):
 async def test_live_executions_are_waited_for_seven_days(office):
     rows = ends, lasts, _ = await office.start(ANN), await office.start(ANN), office.ended(ANN)
     assert waits(await office.erase(ANN)) == {"executions": []}
-    await office.do(c.EraseRows(TENANT, 1, [ends]))
+    await office.do(c.EraseKeyRows(TENANT, 1, [ends]))
     assert office.opens(*rows) == [True, True, False]
     await office.end(ends)
     office.wait(7 * DAY - 100)
@@ -114,7 +114,7 @@ async def test_a_batch_and_its_fork_go_only_with_shared_and_the_items_of_others_
 
 
 async def test_it_goes_on_where_a_leader_stopped_and_counts_each_row_once(office, monkeypatch):
-    parents = [office.ended(b"") for _ in range(ROWS_AT_ONCE + 1)]
+    parents = [office.ended(b"") for _ in range(ROWS_PER_BATCH + 1)]
     children = [office.ended(ANN, feeds=(each,)) for each in parents]
     await office.ask(ANN)
 
@@ -130,7 +130,7 @@ async def test_it_goes_on_where_a_leader_stopped_and_counts_each_row_once(office
     for early in c.ForgetSubject(TENANT, 1, OPEN), c.WithdrawErasure(TENANT, 1):
         with pytest.raises(Conflict):
             await office.do(early)
-    await office.do(c.EraseRows(TENANT, 1, children[:5]))
+    await office.do(c.EraseKeyRows(TENANT, 1, children[:5]))
     assert (await office.step())["erased"]["executions"] == 2 * len(parents)
     assert not any(office.opens(*parents, *children))
 
@@ -153,12 +153,12 @@ async def test_a_receipt_verifies_in_any_layout_but_not_changed_or_by_another_ca
     await office.confirm("n1")
     text = json.dumps((await office.step())["receipt"], indent=2, sort_keys=True).encode()
     ours = read_authorities(founder.ca_cert)
-    theirs = read_authorities(found_cluster(tmp_path_factory.mktemp("other"), node_id="n1").ca_cert)
-    assert verified(text, ours).receipt["id"] == "er-1"
+    theirs = read_authorities(bootstrap_cluster(tmp_path_factory.mktemp("other"), node_id="n1").ca_cert)
+    assert verify_receipt(text, ours).receipt["id"] == "er-1"
     changed = text.replace(b"er-1", b"er-2"), text.replace(b'"id": "er-1"', b'"id": "er-2", "id": "er-1"')
     for document, trusted in *[(each, ours) for each in changed], (text, theirs), (b"[\xff", ours):
-        with pytest.raises(SealInvalid):
-            verified(document, trusted)
+        with pytest.raises(SignedHeadInvalid):
+            verify_receipt(document, trusted)
 
 
 @pytest.mark.parametrize(
@@ -172,7 +172,7 @@ async def test_a_receipt_verifies_in_any_layout_but_not_changed_or_by_another_ca
     ],
 )
 def test_a_subject_is_found_in_a_reason_however_it_is_written(subject, text, expected):
-    assert is_named(subject, text) == expected
+    assert mentions_subject(subject, text) == expected
 
 
 async def test_the_receipt_names_a_voter_that_came_and_was_removed_before_the_scrub(office):
@@ -192,7 +192,7 @@ async def test_asked_again_with_now_what_has_gone_is_scrubbed_and_no_old_obstacl
     await office.hold("case", execution=office.ended(ANN).hex())
     await office.erase(ANN)
     await office.ask(ANN, now=True)
-    assert (await q.GetErasure(TENANT, 1).answer(office.leader))["status"] == "erasing"
+    assert (await q.GetErasure(TENANT, 1).execute(office.leader))["status"] == "erasing"
     assert waits(await office.step()) == {"holds": ["case"]}
     assert SCRUBS.of(office.state).last.number == 1
 
@@ -206,9 +206,9 @@ async def test_a_scrub_that_fails_is_told_of_and_tried_less_often(office, monkey
     monkeypatch.setattr(office.leader, "scrub", refuse)
     for pause_s in 3, 6, 12:
         with pytest.raises(StorageFull):
-            await eraser._due()["scrub"]()
+            await eraser._due_jobs()["scrub"]()
         office.wait(pause_s - 2)
-        assert "scrub" not in eraser._due()
+        assert "scrub" not in eraser._due_jobs()
         office.wait(2)
     [wait] = (await office.step())["waits_for"]
     assert (wait["kind"], wait["text"]) == ("disk", transcribed("n1"))
@@ -222,7 +222,7 @@ async def test_a_learner_is_not_taken_for_a_node_without_keys(office):
     await office.ask(ANN, now=True)
     await office.erasing.step()
     await office.confirm("n1")
-    await eraser_of(office)._excuse_standby()
+    await eraser_of(office)._confirm_keyless_standbys()
     assert sorted(SCRUBS.of(office.state).last.confirmed) == ["n1", "standby"]
 
 
@@ -233,8 +233,8 @@ def eraser_of(office):
         coordinator=office.leader,
         calls=SimpleNamespace(serve=lambda *_: None, call=lambda *_, **__: asyncio.sleep(0, b"no")),
         payloads=SimpleNamespace(scrub=lambda: asyncio.sleep(0)),
-        ask=lambda question: question.answer(office.leader),
+        call_leader=lambda question: question.execute(office.leader),
         voters=lambda: frozenset({"n1"}),
         learners=lambda: frozenset({"learner"}),
     )
-    return Eraser(node)
+    return ErasureService(node)

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.run import commands as core
-from node.coordinator.state.data_classes import DataClass
-from node.coordinator.state.holds import Hold
 from node.coordinator.state.limits import DataLimits, Limits
+from node.coordinator.state.privacy.data_classes import DataClass
+from node.coordinator.state.privacy.legal_holds import LegalHold
 from node.errors import Conflict
-from node.features.erasure import questions as q
-from node.features.erasure import state as c
-from node.features.erasure.held_payloads import find_payloads
-from node.features.erasure.obstacles import Looks
-from node.features.erasure.rows import ERASURES, SCRUBS
-from node.values.references import Manifest
+from node.features.privacy.erasure import queries as q
+from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.legal_hold_payloads import record_hold_payloads
+from node.features.privacy.erasure.obstacles import ObstacleFinder
+from node.features.privacy.erasure.rows import ERASURES, SCRUBS
+from node.values.references import PayloadManifest
 from tests.features.erasure.rig import ANN, BOB, CEM, DAY, TENANT, in_office, waits
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import failed
@@ -28,7 +28,7 @@ async def hold(office, kind, id):
 
 
 async def keep(office, name, days):
-    await office.do(c.PutClass(TENANT, name, DataClass(days * DAY)))
+    await office.do(c.PutDataClass(TENANT, name, DataClass(days * DAY)))
 
 
 async def swept(office, days):
@@ -42,12 +42,14 @@ async def test_each_class_goes_at_its_time_and_the_row_with_its_history(office):
     needed = live, office.ended(ANN, feeds=(live,)), office.ended(ANN, kept="k", users=1)
     await keep(office, "payment", 2)
     assert await swept(office, 1.9) == 0
-    assert await q.CountOver(TENANT, "payment", DAY, b"").answer(office.leader) == q.Counted(1, 0, b"")
+    assert await q.CountExpiring(TENANT, "payment", DAY, b"").execute(office.leader) == q.ExpiringCounts(
+        1, 0, b""
+    )
     assert await swept(office, 0.2) == 1
     assert office.opens(ended) + office.opens(ended, name="payment") == [True, False]
     assert SCRUBS.of(office.state).last.due
     await swept(office, 28)
-    await office.do(c.ExpireRows(list(needed), 1.0))
+    await office.do(c.ExpireKeyRows(list(needed), 1.0))
     assert office.state.key_rows.get(ended) is None
     assert all(office.opens(*needed, name="payment"))
 
@@ -72,12 +74,12 @@ async def test_items_that_outlive_their_batch_have_its_times_also_beyond_the_his
     assert office.opens(item) + office.opens(item, name="payment") == [False, True]
     await office.leader.flush()
     await swept(office, 60)
-    assert office.state.key_rows.page() == office.state.key_rows.about(BOB) == []
+    assert office.state.key_rows.page() == office.state.key_rows.ids_for_subject(BOB) == []
 
 
 async def test_there_is_no_sweep_until_something_can_be_due(office):
     assert not office.retention.is_due(), "nothing was ever marked"
-    await office.do(core.PutSealed(TENANT, "classes", "key", b"sealed", b""))
+    await office.do(core.PutVaultRow(TENANT, "classes", "key", b"sealed", b""))
     office.ended(ANN)
     await swept(office, 0)
     office.wait(10 * DAY)
@@ -96,11 +98,11 @@ async def test_a_hold_stops_an_erasure_and_lets_go(office, kind):
     child, other = office.ended(ANN, "child", feeds=(held,)), office.ended(ANN, "other")
     await hold(office, kind, held)
     assert waits(await office.erase(ANN, now=True)) == {"holds": ["case"]}
-    await office.do(c.EndExecutions(TENANT, 1, [(held.hex(), held)]))
+    await office.do(c.TerminateForErasure(TENANT, 1, [(held.hex(), held)]))
     assert held.hex() in office.state.executions
     await office.end(held)
-    assert not Looks(office.state).obstacles_of(held).let_erase(takes_shared=True)
-    await office.do(c.EraseRows(TENANT, 1, [held, child]))
+    assert not ObstacleFinder(office.state).obstacles_of(held).allows_erasure(takes_shared=True)
+    await office.do(c.EraseKeyRows(TENANT, 1, [held, child]))
     assert (
         office.opens(held, child, other)
         == office.barred(held, child, other)
@@ -116,7 +118,7 @@ async def test_a_hold_stops_retention_and_lets_go(office, kind):
     held, other = office.ended(ANN), office.ended(BOB, "other")
     await hold(office, kind, held)
     await swept(office, 31)
-    await office.do(c.ExpireRows([held], DAY))
+    await office.do(c.ExpireKeyRows([held], DAY))
     assert office.opens(held, other) == [True, False]
     await office.release("case")
     assert await swept(office, 0) == 1
@@ -129,8 +131,8 @@ async def test_a_hold_stops_purges_and_lets_go(office, kind):
         await office.end(each, failed("s0", "no", retryable=False))
     await hold(office, kind, held)
     with pytest.raises(Conflict, check=transcribed()):
-        await office.do(core.PurgeLetters([1]))
-    assert await office.do(core.PurgeLetters([1, 2])) == [2]
+        await office.do(core.PurgeDeadLettersCommand([1]))
+    assert await office.do(core.PurgeDeadLettersCommand([1, 2])) == [2]
     office.wait(31 * DAY)
     await office.do(core.TimerFired(held.hex(), 0, (), 2))
     assert office.state.deadletters.letters[1].expires > office.state.now
@@ -143,7 +145,7 @@ async def test_a_hold_stops_purges_and_lets_go(office, kind):
 @each_kind
 @pytest.mark.parametrize("has_ended", [True, False])
 async def test_a_hold_keeps_big_values_and_lets_go(office, kind, has_ended):
-    views = [await office.leader.pin_payload(Manifest(9, 0, (bytes([n]) * 32,)), 60) for n in (1, 2)]
+    views = [await office.leader.pin_payload(PayloadManifest(9, 0, (bytes([n]) * 32,)), 60) for n in (1, 2)]
     names = [(await office.leader.payload_stored(each.hash, 60)).hash for each in views]
     held = await office.start(ANN, context=views[0].reference.encoded())
     if has_ended:
@@ -152,9 +154,9 @@ async def test_a_hold_keeps_big_values_and_lets_go(office, kind, has_ended):
     office.wait(8 * DAY)
     assert await office.do(core.DropPayloads(names)) == 0, "nobody knows yet which of them it needs"
     if has_ended:
-        await find_payloads(office.leader, (TENANT, "case"), made)
+        await record_hold_payloads(office.leader, (TENANT, "case"), made)
     else:
-        await office.do(c.HoldPayloads(TENANT, "case", made.at, [], True))
+        await office.do(c.AddLegalHoldPayloads(TENANT, "case", made.at, [], True))
         await office.end(held)
     office.wait(8 * DAY)
     await office.do(core.DropPayloads(names))
@@ -220,7 +222,7 @@ async def test_holds_and_erasures_are_there_after_a_restart(tmp_path):
 
 async def test_holds_and_classes_are_bounded_and_of_their_tenant(office):
     await office.do(core.Configure(Limits(data=DataLimits(holds_max=1, classes_max=4))))
-    await office.do(c.PutHold("other", "case", Hold("", "", workflow="w")))
+    await office.do(c.PutLegalHold("other", "case", LegalHold("", "", workflow="w")))
     for _ in range(2):
         await office.hold("case", subject=ANN)
         await keep(office, "salary", 1)
@@ -235,7 +237,7 @@ async def test_holds_and_classes_are_bounded_and_of_their_tenant(office):
 
 
 async def stored(office, tenant=TENANT):
-    view = await office.leader.pin_payload(Manifest(9, 0, (b"1" * 32,), tenant), 60)
+    view = await office.leader.pin_payload(PayloadManifest(9, 0, (b"1" * 32,), tenant), 60)
     await office.leader.payload_stored(view.hash, 60)
     return view
 
@@ -244,8 +246,8 @@ async def test_a_hold_for_a_workflow_finds_the_big_values_of_its_own_tenant(offi
     view = await stored(office, "shop")
     await office.end(await office.start(ANN, tenant="shop", context=view.reference.encoded()))
     await office.leader.flush()
-    made = await office.do(c.PutHold("shop", "case", Hold("court", "lea", workflow="w")))
-    await find_payloads(office.leader, ("shop", "case"), made)
+    made = await office.do(c.PutLegalHold("shop", "case", LegalHold("court", "lea", workflow="w")))
+    await record_hold_payloads(office.leader, ("shop", "case"), made)
     office.wait(8 * DAY)
     assert await office.do(core.DropPayloads([view.hash])) == 0
 
@@ -259,6 +261,6 @@ async def test_an_upload_that_a_new_hold_has_yet_to_find_goes_with_no_other_exec
     made = await hold(office, "execution", held)
     for is_found in False, True:
         if is_found:
-            await find_payloads(office.leader, (TENANT, "case"), made)
-        await (office.erase(ANN) if how == "erased" else office.do(c.ExpireRows([row], 0.0)))
+            await record_hold_payloads(office.leader, (TENANT, "case"), made)
+        await (office.erase(ANN) if how == "erased" else office.do(c.ExpireKeyRows([row], 0.0)))
         assert (view.hash in office.state.payloads.rows, office.opens(row)) == (True, [not is_found])

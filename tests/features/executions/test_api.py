@@ -20,11 +20,11 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
+from node.language.codec import decode, encode
 from tests.api_server import FAIL, HOLD, Served
 from tests.features.steering.test_signals import started as start_waiting
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow.codec import decode, encode
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
 
@@ -458,7 +458,7 @@ async def test_cancelling_what_has_ended_is_a_409(served: Served) -> None:
 
 
 def test_values_keep_their_types_on_the_way_to_json() -> None:
-    from node.api.render import value_json
+    from node.api.responses.render import value_json
 
     assert value_json(encode({"b": 1.0, "a": [1.5, True, None, "x", 2**53 * 2.0]})) == (
         b'{"a":[1.5,true,null,"x",18014398509481984],"b":1}'

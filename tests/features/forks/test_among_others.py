@@ -6,19 +6,24 @@ import pytest
 from msgspec.structs import replace
 
 from node.api.ids import new_execution_id
-from node.coordinator.operations import Fork
+from node.coordinator.operations import ForkOperation
 from node.coordinator.run import commands as c
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.budgets import Terms
-from node.coordinator.state.commands import Own
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.cost.budgets import BudgetTerms
 from node.coordinator.state.state import Gate
 from node.errors import Conflict, NotRecorded
-from node.features.cost.budgets.state import JudgeBudgets, LetGoHeld, PutBudget, Verdict
-from node.features.migrations.bridge import Versions, bridge_of
-from node.features.migrations.fitting import Fit
-from node.features.migrations.inputs import Given
-from node.features.migrations.moving import move
-from node.features.migrations.reasons import DoesNotFit
+from node.features.cost.budgets.state import (
+    BudgetVerdict,
+    PutBudget,
+    RecordBudgetVerdicts,
+    ReleaseBlockedExecutions,
+)
+from node.features.workflows.migrations.compatibility import MigrationFit
+from node.features.workflows.migrations.execution_move import move_execution
+from node.features.workflows.migrations.inputs import MigratedInputs
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.version_diff import VersionPair, diff_plans
 from tests.decisions_rig import ask, deciding
 from tests.features.forks.test_every_event import IS_SOAK, generated, moody
 from tests.features.forks.test_keeping import ORDER, ordered
@@ -29,15 +34,22 @@ ADA, EVE = "ada admins", "eve admins contractors"
 KEY = "default", "", "day"
 
 
-class Migrate(Own, frozen=True):
+class Migrate(InternalCommand, frozen=True):
     """One execution of which nothing runs."""
 
     id: str
-    versions: Versions
+    versions: VersionPair
 
     def apply(self, t: Transition) -> None:
         x = t.state.executions[self.id]
-        move(t, x, self.versions, Fit(t.state, x, self.versions, resend_unknown=False), Given(), 2)
+        move_execution(
+            t,
+            x,
+            self.versions,
+            MigrationFit(t.state, x, self.versions, resend_unknown=False),
+            MigratedInputs(),
+            2,
+        )
 
 
 @pytest.mark.parametrize("seed", range(100 if IS_SOAK else 3))
@@ -54,8 +66,8 @@ def test_a_fork_migrates_and_is_forked_from_before_and_after_that(seed):
         if world.executions[fork].status:
             continue
         try:
-            world.do(Migrate(fork, Versions(*programs, bridge_of(old.whole(), new.whole()))))
-        except DoesNotFit:
+            world.do(Migrate(fork, VersionPair(*programs, diff_plans(old.whole(), new.whole()))))
+        except CannotMigrate:
             continue
         world.do(c.Resume(fork, "", "", ""))
         assert world.end(fork) == end, event
@@ -70,15 +82,15 @@ def test_a_budget_holds_a_fork_in_the_middle_of_a_loop():
     origin = ordered(world)
 
     def judge(status):
-        verdict = Verdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1000, None)
-        world.do(JudgeBudgets(world.now, [verdict]))
+        verdict = BudgetVerdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1000, None)
+        world.do(RecordBudgetVerdicts(world.now, [verdict]))
 
-    world.do(PutBudget(KEY, Terms("1"), 0, "ann"))
+    world.do(PutBudget(KEY, BudgetTerms("1"), 0, "ann"))
     judge("used_up")
     fork, _ = world.fork(origin, world.event(origin, "step_started", "discount[2]"))
     assert world.executions[world.run(fork)].gate == Gate.BUDGET
     judge("free")
-    world.do(LetGoHeld([fork]))
+    world.do(ReleaseBlockedExecutions([fork]))
     assert (world.end(fork), world.sent_by(fork)) == (world.end(origin), ["basket[3]", "charge"])
     world.witness.check()
 
@@ -134,13 +146,13 @@ async def test_a_question_that_comes_again_while_its_fork_is_computed_makes_no_s
     async with deciding(tmp_path) as node:
         origin, leader = (await forking(node)).split("/")[3], node.level2.engine
         last = (await ask(node, ADA, "GET", f"/v1/executions/{origin}/at/last"))[1]["at"]
-        operation, compute = Fork(new_execution_id(), "", at=last), leader.replays.ask
+        operation, compute = ForkOperation(new_execution_id(), "", at=last), leader.replays.run_job
 
         async def overtaken(job):
             monkeypatch.undo()
             assert (await leader.operate(origin, operation)).status == "completed"
             return await compute(job)
 
-        monkeypatch.setattr(leader.replays, "ask", overtaken)
+        monkeypatch.setattr(leader.replays, "run_job", overtaken)
         assert (await leader.operate(origin, operation)).id == operation.id
         assert leader.state.accepted == 2

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.run.operations import forked
+from node.coordinator.run.interventions.operation_rules import build_fork
 from node.coordinator.state.state import encode_execution
+from node.language.messages import SegmentResult, StepError
 from tests.features.forks.world import World, calc, flow, names, post, step
-from workflow.messages import SegmentResult, StepError
 
 PAYS = flow([step("each", "for_each", items=[1]), calc("sum", "1"), post("pay")], "each.item>sum>pay")
 
@@ -68,7 +68,9 @@ def test_writes_in_a_loop_of_which_a_fork_from_a_step_has_only_the_result():
     world = World()
     steps = [step("each", "for_each", items=[1]), post("pay"), post("tell", "x")]
     first = world.executions[world.run(world.start(flow(steps, "each.item>pay", "each>tell")))]
-    x = forked(first, world.state.definitions[first.plan].program, "tell", id="f", inputs=None, results={})
+    x = build_fork(
+        first, world.state.definitions[first.plan].program, "tell", id="f", inputs=None, results={}
+    )
     world.do(c.Fork(x.id, encode_execution(x), "tell", x.tenant, "", ""))
     fork, forecast = world.fork(world.run(x.id), 3)
     assert world.sent_by(world.run(fork)) == ["pay[0]", "tell"]

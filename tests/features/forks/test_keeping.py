@@ -157,7 +157,7 @@ def test_a_dead_letter_runs_again_and_an_edited_input_is_kept():
     world = World(status=lambda name, tries: 200 if len(world.sent) > 1 else 400)
     steps = [calc("sum", "80"), post("pay", policy={"on_exhausted": "dead_letter"})]
     origin = world.run(world.start(flow(steps)), timers=False)
-    world.do(c.RedriveLetters([1], encoded(800)))
+    world.do(c.RedriveDeadLettersCommand([1], encoded(800)))
     for event, paid in (("step_dead_lettered", 80), ("dead_letter_redriven", 800)):
         fork, _ = world.fork(origin, world.event(origin, event))
         assert world.end(fork)[2]["pay"] == {"got": paid}

@@ -6,13 +6,18 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.state.budgets import Terms
-from node.coordinator.state.effects import Accepted
+from node.coordinator.state.cost.budgets import BudgetTerms
+from node.coordinator.state.effects import StartAccepted
 from node.coordinator.state.state import Stage, encode_execution, scopes_of
 from node.errors import Conflict
-from node.features.cost.budgets.state import JudgeBudgets, LetGoHeld, PutBudget, Verdict
-from node.features.migrations.bridge import Versions, bridge_of
-from node.features.migrations.reasons import DoesNotFit
+from node.features.cost.budgets.state import (
+    BudgetVerdict,
+    PutBudget,
+    RecordBudgetVerdicts,
+    ReleaseBlockedExecutions,
+)
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.version_diff import VersionPair, diff_plans
 from tests.features.forks.test_among_others import KEY, Migrate
 from tests.features.forks.test_every_event import IS_SOAK, changed, generated
 from tests.features.forks.world import World, encoded, names
@@ -62,16 +67,16 @@ def steer(world, rng, id, workflow):
             c.SkipStep(id, program.segments[attempt.segment].steps[-1], scope.path, encoded(1), "", "", "")
         )
     elif what == "letter" and letters:
-        world.do(c.RedriveLetters(letters[:1], rng.choice([None, encoded(8)])))
+        world.do(c.RedriveDeadLettersCommand(letters[:1], rng.choice([None, encoded(8)])))
     elif what == "signal":
         world.do(c.Signal(id, "go", encoded(1)))
     elif what == "migrate" and all(each.stage != Stage.ACTIVE for _, each in open_):
         old, new = world.state.definitions[x.plan], world.put(changed(rng, workflow))
-        bridge = bridge_of(world.reading.plan(old.payload), new.whole())
+        bridge = diff_plans(world.reading.plan(old.payload), new.whole())
         if new.plan != x.plan:
             try:
-                world.do(Migrate(id, Versions(program, world.state.definitions[new.plan].program, bridge)))
-            except DoesNotFit:
+                world.do(Migrate(id, VersionPair(program, world.state.definitions[new.plan].program, bridge)))
+            except CannotMigrate:
                 return
     elif what == "cancel":
         world.do(c.Cancel(id, ""))
@@ -80,8 +85,8 @@ def steer(world, rng, id, workflow):
 
 
 def judge(world, status):
-    verdict = Verdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1e6, None)
-    world.do(JudgeBudgets(world.now, [verdict]))
+    verdict = BudgetVerdict(KEY, world.state.budgets[KEY].revision, status, world.now + 1e6, None)
+    world.do(RecordBudgetVerdicts(world.now, [verdict]))
 
 
 def see_through(world, rng, id, workflow):
@@ -89,14 +94,14 @@ def see_through(world, rng, id, workflow):
         steer(world, rng, id, workflow)
         world.run(id, turns=rng.choice([0, 0, 1, 1, 2, 5]))
     judge(world, "free")
-    world.do(LetGoHeld([id]))
+    world.do(ReleaseBlockedExecutions([id]))
     for _ in range(200):
         if world.executions[world.run(id)].status:
             return id
         if world.executions[id].paused:
             world.do(c.Resume(id, "", "", ""))
         elif letters := [each.number for each in world.state.deadletters.of_execution(id)]:
-            world.do(c.RedriveLetters(letters, None))
+            world.do(c.RedriveDeadLettersCommand(letters, None))
     raise AssertionError(f"it does not end: {world.executions[id]}, {outstanding(world.state)}")
 
 
@@ -106,7 +111,7 @@ def test_forks_of_steered_executions_are_steered_to_their_end(seed):
     world = World(seed, lambda name, tries: rng.choice([200, 200, 200, 200, 503, 400]))
     workflow = with_policies(rng, generated(rng))
     workflow |= rng.choice([{}, {"policy": {"concurrency": {"max": 1}}}, {"policy": POLICIES[4]}])
-    world.do(PutBudget(KEY, Terms("1"), 0, "ann"))
+    world.do(PutBudget(KEY, BudgetTerms("1"), 0, "ann"))
     id = see_through(world, rng, world.start(workflow), workflow)
     for _ in range(6):
         events = world.events(id)
@@ -125,6 +130,6 @@ def test_forks_of_steered_executions_are_steered_to_their_end(seed):
             answer, _ = world.try_fork(id, rng.choice(events).seq, paused=rng.random() < 0.3, **wishes)
         except Conflict:
             continue
-        assert isinstance(answer, Accepted), answer
+        assert isinstance(answer, StartAccepted), answer
         id = see_through(world, rng, answer.id, workflow)
     world.witness.check()

@@ -11,23 +11,23 @@ from typing import NamedTuple
 import msgspec
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.leader.tasks import task_for
-from node.coordinator.replay.forking.flows import name_of
-from node.coordinator.replay.forking.job import MakeFork
+from node.coordinator.leader.workers.task_builder import task_for
+from node.coordinator.replay.forks.graph import format_step_in_round
+from node.coordinator.replay.forks.job import PrepareForkJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
-from node.coordinator.run.moves import Inherited
-from node.coordinator.state.effects import Accepted
+from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.journal import expand
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.journal import expand
-from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.state import Stage, State, decode_execution, encode_execution
 from node.features import schema
+from node.language import codec
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import HttpResponse, Services, Settings
+from node.language.values import from_json, to_json
 from tests.replaying import Witness, WitnessReading
-from workflow import codec
-from workflow.execute import run_segment
-from workflow.steps.base import HttpResponse, Services, Settings
-from workflow.values import from_json, to_json
 
 compiled_of = cache(language_compiler())
 
@@ -71,7 +71,7 @@ class Sent(NamedTuple):
 
 @cache
 def _plan(compiled_payload):
-    return compiled_of(compiled_payload).whole()
+    return compiled_of(compiled_payload).full_plan()
 
 
 class _Reading(WitnessReading):
@@ -124,7 +124,7 @@ class World:
         context = origin.context if inputs is None else encoded(inputs)
         given = {name: encoded(value) for name, value in (results or {}).items()}
         control = msgspec.msgpack.encode(definition.plan)
-        job = MakeFork(
+        job = PrepareForkJob(
             id, definition.payload, control, context, at, results=given, has_inputs=bool(inputs), **more
         )
         return self.reading.ask(job)
@@ -132,14 +132,14 @@ class World:
     def fork(self, id, at=None, *, paused=False, **wishes):
         """(its id, its forecast)."""
         answer, forecast = self.try_fork(id, at, paused=paused, **wishes)
-        assert isinstance(answer, Accepted), answer
+        assert isinstance(answer, StartAccepted), answer
         return answer.id, forecast
 
     def try_fork(self, id, at=None, *, paused=False, **wishes):
         made = self.make(id, at, **wishes)
         x = decode_execution(made.record)
         x.id = f"x{len(self.executions)}"
-        inherited = msgspec.msgpack.decode(made.inherited, type=Inherited) if made.inherited else None
+        inherited = msgspec.msgpack.decode(made.inherited, type=InheritedValues) if made.inherited else None
         command = c.ForkAt(
             x.id,
             encode_execution(x),
@@ -176,7 +176,7 @@ class World:
         task, program = task_for(ready, None), ready.program
 
         async def http(request):
-            name = name_of((program.last_steps[task.segment], task.path))
+            name = format_step_in_round((program.last_steps[task.segment], task.path))
             if request.method != "GET":
                 self.sent.append(Sent(task.execution_id, name, task.idempotency_key))
             status = self.status(name, self.sent_by(task.execution_id).count(name))
@@ -189,7 +189,7 @@ class World:
             run_segment(_plan(self.state.definitions[task.plan_hash].payload), task, services).send(None)
         except StopIteration as ended:
             result = ended.value
-        names = [name_of((program.plan.step_ids[step], task.path)) for step in result.outputs]
+        names = [format_step_in_round((program.plan.step_ids[step], task.path)) for step in result.outputs]
         self.ran.setdefault(task.execution_id, []).extend(names)
         self.do(c.Completed(task.execution_id, task.segment, task.path, task.attempt, result))
 
@@ -203,7 +203,9 @@ class World:
     def event(self, id, kind, name=None):
         """The first such."""
         events = [each for each in self.events(id) if each.type == kind]
-        return next(each.seq for each in events if name in (None, name_of((each.step or "", each.path))))
+        return next(
+            each.seq for each in events if name in (None, format_step_in_round((each.step or "", each.path)))
+        )
 
     def results(self, id):
         x = self.executions[id]
@@ -224,4 +226,4 @@ def _orderless(value):
 
 
 def names(items):
-    return sorted([name_of((each.step, each.path)) for each in items])
+    return sorted([format_step_in_round((each.step, each.path)) for each in items])

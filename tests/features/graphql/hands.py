@@ -161,6 +161,6 @@ def process_of(node: NodeProcess) -> int | None:
             children = Path(f"/proc/{node.pid}/task/{task}/children").read_text().split()
         for child in children:
             with contextlib.suppress(OSError):
-                if b"node.graphql.process" in Path(f"/proc/{child}/cmdline").read_bytes():
+                if b"node.features.graphql.resolver.process" in Path(f"/proc/{child}/cmdline").read_bytes():
                     return int(child)
     return None

@@ -13,8 +13,8 @@ import pytest
 
 from node.errors import Unavailable
 from node.features.graphql import background
-from node.features.graphql.background import Resolvers
-from node.graphql.messages import Job
+from node.features.graphql.background import GraphqlResolverService
+from node.features.graphql.resolver.messages import GraphqlJob
 from tests.features.graphql.hands import process_of
 from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import openapi
@@ -24,16 +24,16 @@ HERE = SimpleNamespace(pid=os.getpid())
 
 
 @pytest.fixture
-async def resolvers() -> AsyncIterator[Resolvers]:
-    part = Resolvers("cluster")
+async def resolvers() -> AsyncIterator[GraphqlResolverService]:
+    part = GraphqlResolverService("cluster")
     yield part
     await part.close()
     assert process_of(HERE) is None
 
 
-async def ask(part: Resolvers, document: bytes = b"") -> bytes:
-    done = await part.carry_out(
-        Job(text="{ __typename }"), None, lambda: document or json.dumps(openapi()).encode()
+async def ask(part: GraphqlResolverService, document: bytes = b"") -> bytes:
+    done = await part.run_job(
+        GraphqlJob(text="{ __typename }"), None, lambda: document or json.dumps(openapi()).encode()
     )
     return done.results[0].data
 
@@ -54,7 +54,7 @@ async def test_requests_share_one_process_which_is_ended_when_it_is_idle_or_sile
 
     assert await ask(resolvers)
     os.kill(process_of(HERE), signal.SIGSTOP)
-    monkeypatch.setattr(background, "SILENT_S_MAX", 0.05)
+    monkeypatch.setattr(background, "UNRESPONSIVE_S_MAX", 0.05)
     with pytest.raises(Unavailable, check=transcribed()):
         await ask(resolvers)
     await wait_gone()

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from cli.graphql_files import read_document
+from cli.graphql.document_files import read_document
 from cli.main import main
 from tests import forks
 from tests.embedded_node import EmbeddedNode, embedded_node

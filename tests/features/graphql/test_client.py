@@ -16,9 +16,9 @@ from aiohttp import web
 from tests.embedded_node import EmbeddedNode, embedded_node
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, Client, GraphQLError, SyncClient, Unreachable, WaitsForAgreement
+from thaiyyal.api.graphql.calls import IDEMPOTENT_MUTATIONS
+from thaiyyal.api.graphql.documents import find_operation
 from thaiyyal.client import RetrySettings
-from thaiyyal.graphql import KEYED
-from thaiyyal.graphql_text import operation_of
 
 QUICK = RetrySettings(attempts_max=3, delay_first_s=0.001, delay_max_s=0.002)
 WAITS = {
@@ -65,7 +65,7 @@ def test_a_key_in_the_document_goes_before_the_clients_own(client: SyncClient) -
 
 def test_the_mutations_that_are_repeated_are_those_of_the_schema(client: SyncClient) -> None:
     fields = client.graphql('{ __type(name: "Mutation") { fields { name } } }').data["__type"]["fields"]
-    assert KEYED - {one["name"] for one in fields} == set()
+    assert IDEMPOTENT_MUTATIONS - {one["name"] for one in fields} == set()
 
 
 def test_the_rest_of_an_answer_is_returned_with_the_error_of_a_part(client: SyncClient) -> None:
@@ -343,10 +343,10 @@ def test_an_operation_is_found_whatever_comments_strings_and_defaults_say() -> N
             query: startExecution(inputs: {a: [1]}, waitS: 60.5) @skip(if: false) { id }
             skipStep(waitS: $long), forkExecution(waitS: $waitS)
         }'''
-    read, change = operation_of(document, "Read"), operation_of(document, "Change")
+    read, change = find_operation(document, "Read"), find_operation(document, "Change")
     assert read is not None
     assert change is not None
     assert (read.kind, read.text_variables) == ("query", {"id"})
     assert (change.kind, change.root_fields) == ("mutation", ("startExecution", "skipStep", "forkExecution"))
     assert change.waits_s({"waitS": 1e9}) == 60.5 + 40 + 300
-    assert [operation_of(text) for text in (document, "", "}", "{ a", '"')] == [None] * 5
+    assert [find_operation(text) for text in (document, "", "}", "{ a", '"')] == [None] * 5

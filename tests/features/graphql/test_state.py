@@ -20,7 +20,9 @@ def at() -> SimpleNamespace:
 def test_a_document_that_is_put_again_stays_whose_it_was_and_takes_a_new_name(at) -> None:
     PutDocument("t", "{ a }", "a.graphql", "ann").apply(at)
     at.now = 9.0
-    assert PutDocument("t", "{ a }", "", "bo").apply(at) == state.Document("{ a }", "a.graphql", 5.0, "ann")
+    assert PutDocument("t", "{ a }", "", "bo").apply(at) == state.TrustedDocument(
+        "{ a }", "a.graphql", 5.0, "ann"
+    )
     assert PutDocument("t", "{ a }", "b.graphql", "bo").apply(at).name == "b.graphql"
     with pytest.raises(Refusal):
         DeleteDocument("other", id_of("{ a }")).apply(at)

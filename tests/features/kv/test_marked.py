@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-from node.coordinator.state.effects import Refused
-from node.features.kv.state import KvMarks, PutKv
-from node.values.class_keys import ClassKeys, digests_of
-from node.values.marked import Lock
+from node.coordinator.state.effects import CommandRefused
+from node.features.kv.state import KvClassification, PutKv
+from node.language.messages import NewDataKey
+from node.values.class_keys import ClassKeys, hash_subjects
+from node.values.classified_format import KeyScope
 from tests.features.kv.test_state import delete, put
 from tests.unit.coordinator.plans import Machine
-from workflow.messages import NewKey
 
-ANN = digests_of(bytes(32), ["ann@example.org"])
+ANN = hash_subjects(bytes(32), ["ann@example.org"])
 
 
 def marked(number, if_revision=None, operation=""):
-    row = NewKey(bytes([number]) * 13, bytes(16), ANN, ("payment",))
-    value = ClassKeys(bytes(32), seeds={row.id: row.seed}).sealer(Lock(row.id, row.classes)).seal(b"1")
-    return PutKv("shop", "a", value, if_revision, operation or f"m{number}", KvMarks(row, True))
+    row = NewDataKey(bytes([number]) * 13, bytes(16), ANN, ("payment",))
+    value = (
+        ClassKeys(bytes(32), seeds={row.id: row.seed}).encryptor(KeyScope(row.id, row.classes)).encrypt(b"1")
+    )
+    return PutKv("shop", "a", value, if_revision, operation or f"m{number}", KvClassification(row, True))
 
 
 def rows_after(machine, command):
     machine.do(command)
-    return [id[0] for id in machine.state.key_rows.about(ANN)]
+    return [id[0] for id in machine.state.key_rows.ids_for_subject(ANN)]
 
 
 def test_a_row_lives_as_long_as_its_value():
@@ -37,7 +39,7 @@ def test_a_row_lives_as_long_as_its_value():
 def test_a_plain_value_takes_the_place_of_a_marked_one_once_that_is_erased():
     machine = Machine()
     machine.do(marked(1))
-    assert isinstance(machine.do(put()).answers[-1], Refused)
+    assert isinstance(machine.do(put()).answers[-1], CommandRefused)
     machine.state.key_rows.erase(b"\1" * 13, 1.0)
-    assert not isinstance(machine.do(put()).answers[-1], Refused)
+    assert not isinstance(machine.do(put()).answers[-1], CommandRefused)
     assert machine.state.key_rows.page() == []

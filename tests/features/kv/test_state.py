@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.limits import KvLimits
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound
 from node.features import schema
-from node.features.kv.questions import DeleteKv, GetKv, PutKv
+from node.features.kv.queries import DeleteKvMutation, GetKv, PutKvMutation
 from node.features.kv.state import CHANGES, VALUES, KvEntry, KvName
 from node.features.kv.state import DeleteKv as DeleteValue
 from node.features.kv.state import PutKv as PutValue
@@ -45,7 +45,7 @@ def test_a_revision_is_never_that_of_another_value():
     assert isinstance(second, KvEntry)
     assert first.revision < second.revision
     refused = machine.do(put(value=b"2", if_revision=first.revision)).answers[-1]
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, CommandRefused)
     assert refused.code == "conflict"
     assert VALUES.of(machine.state).get(("shop", "a")) == second
     assert VALUES.of(machine.state).get(("other", "a")) is None
@@ -64,7 +64,7 @@ def test_bounds_refuse_and_change_nothing():
         ("abc", b"1234", "bytes_per_tenant_max"),
     ):
         refused = machine.do(put(key, value)).answers[-1]
-        assert isinstance(refused, Refused)
+        assert isinstance(refused, CommandRefused)
         assert refused.limit == limit
     assert VALUES.of(machine.state) == {("shop", "abc"): kept}
 
@@ -153,11 +153,11 @@ def test_only_so_many_changes_are_known_by_their_requests(tmp_path: Path):
 
 async def test_the_leader_answers_what_is_there_and_what_was_asked(tmp_path: Path):
     async with running(tmp_path, {}) as rig:
-        ask = engine_of(rig.engine).ask
-        first = await ask(PutKv("t", "k", b"\x01", 0))
+        ask = engine_of(rig.engine).call_leader
+        first = await ask(PutKvMutation("t", "k", b"\x01", 0))
         assert await ask(GetKv("t", "k")) == first
         with pytest.raises(Conflict, check=transcribed("1")):
-            await ask(PutKv("t", "k", b"\x02", 0))
-        await ask(DeleteKv("t", "k", first.revision))
+            await ask(PutKvMutation("t", "k", b"\x02", 0))
+        await ask(DeleteKvMutation("t", "k", first.revision))
         with pytest.raises(NotFound):
-            await ask(DeleteKv("t", "k"))
+            await ask(DeleteKvMutation("t", "k"))

@@ -12,10 +12,10 @@ from urllib.parse import parse_qsl, urlsplit
 import jwt
 import pytest
 
-from node.api.access_settings import AccessSettings
-from node.api.authentication import Authenticator
-from node.api.issuer import FRESH_AGE_S_MAX, Issuer
-from node.api.jwt_tokens import JwtTokens
+from node.api.auth.authentication import Authenticator
+from node.api.auth.jwt_tokens import JwtVerifier
+from node.api.auth.oidc_client import FRESH_AGE_S_MAX, OidcClient
+from node.api.auth.settings import AccessSettings
 from tests.api_server import DEAD, Served, serve
 from tests.embedded_node import Tenant
 from tests.oauth_server import CLIENT, NODE_JS, PLACE, Person, free_port, issuer
@@ -34,9 +34,9 @@ async def served_with(
     settings = AccessSettings(
         oidc_issuer=address, oidc_client_id=CLIENT, oidc_grants=(grant,), oidc_client_secret_file=secret_file
     )
-    tokens = JwtTokens(settings)
+    tokens = JwtVerifier(settings)
     authenticator = Authenticator(jwt=tokens)
-    async with serve(tenant, authenticator=authenticator, issuer=Issuer(settings, tokens)) as served:
+    async with serve(tenant, authenticator=authenticator, issuer=OidcClient(settings, tokens)) as served:
         yield served
 
 

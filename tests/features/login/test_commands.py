@@ -21,8 +21,8 @@ import pytest
 from tests.node_process import NodeProcess, node
 from tests.oauth_server import CLIENT, NODE_JS, PLACE, Person, free_port, issuer
 from tests.transcripts import transcribed
+from thaiyyal._transport.login_store import find_login
 from thaiyyal.client import ApiError, Client, SyncClient
-from thaiyyal.kept_logins import login_for
 
 pytestmark = pytest.mark.skipif(
     NODE_JS is None, reason=f"no OAuth server: npm install --prefix {PLACE.name} oidc-provider in build/tools"
@@ -164,7 +164,7 @@ def test_who_refuses_gets_no_login(terminal: Terminal) -> None:
     with issuer(terminal.issuer_port):
         status, told = terminal.log_in(Person("ann", refuses=True))
     assert (status, "login_refused" in told) == (4, True), told
-    assert login_for(terminal.node.address) is None
+    assert find_login(terminal.node.address) is None
 
 
 def test_a_token_of_the_environment_goes_before_a_login(terminal: Terminal, monkeypatch: Any) -> None:

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from cli.replay.taking import of_listing
-from cli.replay.tally import Tally
-from cli.replay.telling import Document
-from cli.replay.wording import left_out_lines
-from node.bundles.bundle import Bundle
-from node.bundles.file import unpacked
+from cli.debugging.replay.bundle_sources import bundles_from_listing
+from cli.debugging.replay.live_output import ReplayJsonWriter
+from cli.debugging.replay.summary import left_out_lines
+from cli.debugging.replay.tally import ReplayTally
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.bundles.format.file import unpack_bundle
 from tests.bundles_rig import step_types_of
 from tests.embedded_node import EmbeddedNode, embedded_node
 from tests.features.forks.world import calc, flow, step, with_step
@@ -56,8 +56,8 @@ def started(node: EmbeddedNode, workflow: dict[str, Any], wait_s: float = 20, id
     return run(node, id, wait_s, email=EMAIL, age=30, amount=100)["id"]
 
 
-def masked_bundle(node: EmbeddedNode, author: SyncClient, workflow: dict[str, Any]) -> Bundle:
-    bundle = unpacked(author.bundle(started(node, workflow), values=["*"]))
+def masked_bundle(node: EmbeddedNode, author: SyncClient, workflow: dict[str, Any]) -> DebugBundle:
+    bundle = unpack_bundle(author.bundle(started(node, workflow), values=["*"]))
     assert bundle.masked == ("[personal]",)
     return bundle
 
@@ -173,10 +173,10 @@ async def test_replay_counts_the_executions_that_it_leaves_out(served: EmbeddedN
     wish: Any = SimpleNamespace(
         last=5, status=None, tag=None, since=None, until=None, unfinished=False, trials=False
     )
-    tally = Tally()
+    tally = ReplayTally()
     async with served.async_client() as client:
-        assert [each async for each in of_listing(client, wish, "waiting", tally.left_out)] == []
+        assert [each async for each in bundles_from_listing(client, wish, "waiting", tally.left_out)] == []
     [line] = left_out_lines(tally)
     assert "--unfinished" in line
-    Document().end(tally, None, is_complete=True, is_ok=False)
+    ReplayJsonWriter().end(tally, None, is_complete=True, is_ok=False)
     assert json.loads(capsys.readouterr().out)["summary"]["left_out"] == {"unfinished": 1, "test_runs": 0}

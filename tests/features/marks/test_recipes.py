@@ -5,18 +5,16 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from node.features.marks.recipes import applied
+from node.features.privacy.classification.recipes import apply_classification
+from node.language.loading import loader
+from node.language.messages import WorkflowClassification
+from node.language.plan import Plan, compile_plan
 from tests.marks_rig import step
-from workflow import payload
-from workflow.messages import Marks
-from workflow.plan import Plan, compile_plan
 
 
 def plan(*steps: dict[str, Any], **inputs: str) -> Plan:
     declared = {name: {"type": "string"} | ({"class": mark} if mark else {}) for name, mark in inputs.items()}
-    return compile_plan(
-        payload.load(json.dumps({"language": 2, "nodes": steps, "inputs": declared}).encode())
-    )
+    return compile_plan(loader.load(json.dumps({"language": 2, "nodes": steps, "inputs": declared}).encode()))
 
 
 def test_a_step_lets_go_only_where_it_is_the_same() -> None:
@@ -24,14 +22,16 @@ def test_a_step_lets_go_only_where_it_is_the_same() -> None:
     same, other = (
         plan(step("n", "expression", expression=text), a="") for text in ("length(inputs.a)", "inputs.a")
     )
-    assert applied(same, newest, Marks()).steps == {"n": ()}
-    assert applied(other, newest, Marks()).steps == {}
-    assert applied(newest, same, Marks()).steps == {}, "what is taken back counts no more"
+    assert apply_classification(same, newest, WorkflowClassification()).steps == {"n": ()}
+    assert apply_classification(other, newest, WorkflowClassification()).steps == {}
+    assert apply_classification(newest, same, WorkflowClassification()).steps == {}, (
+        "what is taken back counts no more"
+    )
 
 
 def test_what_may_have_been_renamed_gets_the_classes_that_could_be_its_own() -> None:
     old = plan(step("fetch", "http", url="https://a.example"), account="", amount="")
     newest = plan(step("lookup", "http", "health", url="https://a.example"), iban="payment", amount="")
-    marks = applied(old, newest, Marks())
+    marks = apply_classification(old, newest, WorkflowClassification())
     assert (marks.inputs["account"], marks.steps["fetch"]) == (("payment",), ("health",))
     assert "amount" not in marks.inputs

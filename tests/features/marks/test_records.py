@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.state.state import Kept
-from node.features.marks.records import Record
+from node.coordinator.state.state import SavedLoopProgress
+from node.features.privacy.classification.records import RecordReencryptor
+from node.language import codec
+from node.language.messages import Spawn, WorkflowClassification
 from node.values.class_keys import ClassKeys
-from node.values.marked import Lock
+from node.values.classified_format import KeyScope
 from tests.property.workflow.marked_runs import TENANT_KEY
-from workflow import codec
-from workflow.messages import Marks, Spawn
 
 
 @pytest.mark.parametrize(
@@ -27,11 +27,13 @@ async def test_the_policy_keys_of_an_unfinished_iteration_are_masked_once(
         return value
 
     keys, loop = ClassKeys(TENANT_KEY), SimpleNamespace(id="loop", failure=item_classes)
-    recipe: Any = SimpleNamespace(steps=[loop], marks=Marks(inputs={"name": ("personal",)}))
+    recipe: Any = SimpleNamespace(steps=[loop], marks=WorkflowClassification(inputs={"name": ("personal",)}))
     sealer: Any = SimpleNamespace(keys=keys, value=unchanged)
-    record = Record(SimpleNamespace(), recipe, sealer)
-    kept = Kept(b"", [], spawn=Spawn(0, [codec.encode({"item": "ann"})], 1, 0, keys={expression: ["ann"]}))
+    record = RecordReencryptor(SimpleNamespace(), recipe, sealer)
+    kept = SavedLoopProgress(
+        b"", [], spawn=Spawn(0, [codec.encode({"item": "ann"})], 1, 0, keys={expression: ["ann"]})
+    )
     for _ in range(2):
-        await record._loop(0, kept)
-    masked = keys.sealer(Lock(b"", ())).mark("key", "ann")
+        await record._encrypt_loop(0, kept)
+    masked = keys.encryptor(KeyScope(b"", ())).hash_text("key", "ann")
     assert kept.spawn.keys == {expression: [masked if is_masked else "ann"]}

@@ -11,9 +11,9 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from node.coordinator.state.effects import Finished
+from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.state import State
-from node.coordinator.state.store.copies import Copy
+from node.coordinator.state.store.copies import StoreCopy
 from node.coordinator.state.store.flush import FinishedRow, FlushJob
 from node.coordinator.state.store.history import NUMBER_MAX, HistoryReader, HistoryStore
 
@@ -26,7 +26,7 @@ def store(tmp_path: Path) -> Iterator[HistoryStore]:
 
 
 def flush(store: HistoryStore, record: bytes, at: float = 0.0, number: int = 1) -> None:
-    ended = Finished(
+    ended = FinishedExecution(
         cast(Any, SimpleNamespace(finished_at=2.0, number=number, recording=0)), cast(Any, None), at
     )
     job = FlushJob(State(), index=1, term=1, ended=[ended], accepted_before=0)
@@ -64,9 +64,9 @@ def test_a_replica_that_was_away_gets_what_had_ended_before_it_left(
 
 
 def test_a_backup_under_way_gets_no_record_that_it_has_no_keys_for(store: HistoryStore) -> None:
-    def begin(now: float) -> Copy:
+    def begin(now: float) -> StoreCopy:
         meta = bytes(4) + msgspec.msgpack.encode(("meta", [[1, 1, 1, now, 1]]))
-        copy = Copy(1, 1, now, iter([meta]), store, frozenset())
+        copy = StoreCopy(1, 1, now, iter([meta]), store, frozenset())
         list(copy.live_frames())
         return copy
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.worker.http_client import AiohttpClient
+from node.worker.http_steps.client import AiohttpClient
 from tests.ledger import Behaviour, ledger
 
 

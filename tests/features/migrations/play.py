@@ -10,36 +10,36 @@ from functools import lru_cache
 from typing import Any
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.leader.scheduler import is_current, key_of
-from node.coordinator.leader.tasks import task_for
-from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import ROW_TIMER
-from node.coordinator.state.journal import expand
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.state import Stage, decode_execution, encode_execution, times_migrated
 from node.features import schema
-from node.features.migrations.bridge import Versions, bridge_of
-from node.features.migrations.inputs import given_for
-from node.features.migrations.reasons import DoesNotFit
-from node.features.migrations.state import (
+from node.features.workflows.migrations.inputs import migrate_inputs
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.state import (
     MIGRATIONS,
-    BeginMigration,
     ClearMigration,
-    Counted,
+    CreateMigration,
     EndMigration,
     Migration,
+    MigrationCounts,
+    MigrationItem,
     MoveExecutions,
-    Turn,
-    held_by,
+    paused_by,
 )
+from node.features.workflows.migrations.version_diff import VersionPair, diff_plans
+from node.language import codec
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import Services, Settings
+from node.language.values import from_json
 from node.tenants import key_of as workflow_key
 from tests.level2_rig import results
 from tests.marked import step
 from tests.unit.coordinator.plans import Machine
-from workflow import codec
-from workflow.execute import run_segment
-from workflow.steps.base import Services, Settings
-from workflow.values import from_json
 
 TENANT = "default"
 LETTER = {"policy": {"on_exhausted": "dead_letter"}}
@@ -66,7 +66,7 @@ def write(sink, id, beside=None, to=None):
 @lru_cache(maxsize=100)
 def compiled(payload: bytes):
     found = language_compiler()(payload)
-    return found, found.whole()
+    return found, found.full_plan()
 
 
 class Play:
@@ -104,7 +104,7 @@ class Play:
             self.do(c.RegisterWorkflow(workflow_key(TENANT, id), found.plan, "", ""))
 
     def plan(self, version: int, id="w") -> bytes:
-        return self.state.workflows[workflow_key(TENANT, id)].numbered(version).plan
+        return self.state.workflows[workflow_key(TENANT, id)].find_version(version).plan
 
     def start(self, id="x", version=1, **inputs) -> None:
         context = codec.encode(from_json(inputs)) if inputs else None
@@ -137,9 +137,9 @@ class Play:
             if ready.attempt.number == ready.number:
                 self.do(c.Withdrawn(*key))
         elif ready.attempt.stage == Stage.QUEUED:
-            self.do(c.Grant([key]))
+            self.do(c.GrantWrites([key]))
         elif x.is_migrating or x.paused:
-            self.do(c.Held(*key))
+            self.do(c.AttemptWithheld(*key))
         else:
             plan = self._compiled(x.plan)[1]
             result = await run_segment(plan, self.task_of(ready), self._services)
@@ -160,26 +160,26 @@ class Play:
         """Until everything waits."""
         await self.run(timers=False)
 
-    async def migrate(self, to=2, id="x", *, resend_unknown=False) -> Counted:
+    async def migrate(self, to=2, id="x", *, resend_unknown=False) -> MigrationCounts:
         """As the leader does it, while events go on. Its history has to stay, and old reports to count for nothing."""
         x, rows, events = self.x(id), MIGRATIONS.of(self.state), self.events(id)
         name, target = f"mg-{len(rows)}", self.plan(to, x.workflow_id)
         said = {"from_version": None, "executions": None, "by": "ann", "reason": "", "up_to": x.number}
         said |= {"id": name, "workflow_id": x.workflow_id, "to_version": to, "wait_s": 600.0, "total": 1}
-        self.do(BeginMigration(TENANT, Migration(resend_unknown=resend_unknown, **said)))
+        self.do(CreateMigration(TENANT, Migration(resend_unknown=resend_unknown, **said)))
         (old, old_plan), (new, new_plan) = self._compiled(x.plan), self._compiled(target)
-        bridge, definitions = bridge_of(old_plan, new_plan), self.state.definitions
-        versions = Versions(definitions[x.plan].program, definitions[target].program, bridge)
+        bridge, definitions = diff_plans(old_plan, new_plan), self.state.definitions
+        versions = VersionPair(definitions[x.plan].program, definitions[target].program, bridge)
         try:
-            turn = Turn(id, x.number, given_for(x, versions, old.bind, new.bind))
-        except DoesNotFit as error:
-            turn = Turn(id, x.number, refusal=error.finding)
+            turn = MigrationItem(id, x.number, migrate_inputs(x, versions, old.bind, new.bind))
+        except CannotMigrate as error:
+            turn = MigrationItem(id, x.number, refusal=error.finding)
         command = MoveExecutions(TENANT, name, target, {x.plan: bridge}, [turn])
         self.do(command)
-        while held_by(self.state, (TENANT, name)) and x.active:
+        while paused_by(self.state, (TENANT, name)) and x.active:
             assert await self.step(timers=False)
         self.do(command)
-        assert not held_by(self.state, (TENANT, name))
+        assert not paused_by(self.state, (TENANT, name))
         row = encode_execution(x)
         assert decode_execution(row) == x
         ends = EndMigration(TENANT, x.workflow_id, name, ""), ClearMigration(TENANT, name)

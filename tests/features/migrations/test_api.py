@@ -7,11 +7,11 @@ import contextlib
 
 import pytest
 
-from node.coordinator.leader.earlier import earlier_of
+from node.coordinator.leader.versions.release_baseline import read_baseline
 from node.coordinator.state.invariants import check_invariants
-from node.features.backup.state import BeginAgain
-from node.features.migrations.background import Migrator
-from node.features.migrations.state import PROGRESS
+from node.features.backup.state import ResumeAfterRestore
+from node.features.workflows.migrations.background import Migrator
+from node.features.workflows.migrations.state import PROGRESS
 from tests.decisions_rig import ask, deciding
 from tests.features.migrations.play import LETTER, signal, value
 from tests.marked import flow
@@ -138,7 +138,9 @@ async def test_a_release_counts_earlier_failures_against_the_version_in_which_th
     await client.wait(own.id)
     await client.fork(own.id, "sum")
     leader = node.level2.engine
-    old, repaired = [await earlier_of(leader, "w", leader.state.workflows["w"][number]) for number in (1, 2)]
+    old, repaired = [
+        await read_baseline(leader, "w", leader.state.workflows["w"][number]) for number in (1, 2)
+    ]
     assert (old.dead_letters, old.judged, old.under_way) == (3, 3, 0)
     assert (repaired.good, repaired.judged, repaired.under_way) == (1, 1, 0)
 
@@ -185,7 +187,7 @@ async def test_a_cluster_that_goes_on_from_a_copy_stops_its_migrations(node, cli
     await running_for_ever(node, client, 1)
     begun = await client.migrations.start("w", from_version=1, to=2)
     await until(lambda: live(node)[0].is_migrating)
-    await node.level2.engine.propose(BeginAgain())
+    await node.level2.engine.propose(ResumeAfterRestore())
     await until(lambda: not live(node)[0].is_migrating)
     stopped = await client.migrations.get("w", begun.id)
     assert (stopped.status, "restored" in stopped.outcome) == ("stopped", True)

@@ -7,12 +7,12 @@ from itertools import pairwise
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.operations import forked
-from node.coordinator.state.effects import Refused
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.state import Stage, encode_execution
-from node.features.analytics.making.rows import add_rows
-from node.features.analytics.making.timeline import Layout
-from node.features.analytics.schema import Rows
+from node.features.analytics.row_builders.rows import add_rows
+from node.features.analytics.row_builders.timeline import PlanLookup
+from node.features.analytics.schema import RowBatch
 from tests.features.migrations.play import ALONE, LETTER, TENANT, Play, delay, found, signal, value, write
 from tests.marked import flow, step
 
@@ -134,7 +134,7 @@ async def test_a_write_keeps_its_key_until_a_person_redrives_it(play, sink, to):
     await begun(play, old, shifted(old))
     await play.migrate()
     await play.rest()
-    play.do(c.RedriveLetters([2], None))
+    play.do(c.RedriveDeadLettersCommand([2], None))
     await play.rest()
     assert keys(sink) == ["x:pay", "x:pay", "x:pay:r1"]
 
@@ -163,7 +163,7 @@ async def test_an_outcome_stays_unknown_through_a_version_that_sends_nothing(pla
     await lose_the_write(play, sink)
     await play.migrate(2, resend_unknown=True)
     await play.rest()
-    play.do(c.RedriveLetters([2], None))
+    play.do(c.RedriveDeadLettersCommand([2], None))
     await play.rest()
     assert found((await play.migrate(1)).refusals) == [("outcome_unknown", "pay")]
     await play.migrate(1, resend_unknown=True)
@@ -192,7 +192,7 @@ async def test_an_outcome_stays_unknown_through_a_retry_of_the_execution(play, s
 async def test_a_key_that_a_migration_has_kept_outlasts_the_time_limit(play, sink):
     old = chain(write(sink, "pay", LETTER, to="busy"))
     await begun(play, old, shifted(old))
-    play.do(c.RedriveLetters([1], None))
+    play.do(c.RedriveDeadLettersCommand([1], None))
     await play.rest()
     play.do(c.Pause("x", "ann", "", ""))
     await play.migrate()
@@ -208,7 +208,7 @@ async def test_a_late_report_does_not_count_for_a_loop_that_was_redriven_in_doub
     play.register(flow(LOOP | LETTER, write(sink, "a"), edges="each.item>a"))
     play.start()
     sent = await lose_the_write(play, sink)
-    play.do(c.RedriveLetters([1], None))
+    play.do(c.RedriveDeadLettersCommand([1], None))
     while len(sink.attempts) < 2:
         await play.step()
     assert (play.reports[0].attempt > sent.attempt, keys(sink)) == (True, ["x:a:0"] * 2)
@@ -221,7 +221,7 @@ async def test_a_dead_letter_inside_an_unchanged_loop_runs_anew_on_the_new_nodes
     [again] = [ready for ready in play.ready if ready.scope.path]
     assert again.program.policies[again.attempt.segment].labels == ON_42["labels"]
     await play.rest()
-    play.do(c.ResolveLetter(2, b"\xc0"))
+    play.do(c.ResolveDeadLetterCommand(2, b"\xc0"))
     await play.rest()
     assert (play.x().status, keys(sink)) == ("completed", ["x:a:0", "x:a:1", "x:a:2"])
 
@@ -231,7 +231,7 @@ async def test_a_failed_loop_that_has_written_stays_a_dead_letter_and_keeps_its_
     await begun(play, old, shifted(old))
     assert found((await play.migrate()).effects) == [("letter_stays", "each")]
     assert play.state.deadletters.letters[1].workflow_version == 1
-    play.do(c.RedriveLetters([1], None))
+    play.do(c.RedriveDeadLettersCommand([1], None))
     await play.rest()
     assert (list(play.state.deadletters.letters), keys(sink)) == ([2], ["x:a:0", "x:a:1"])
     assert play.state.deadletters.letters[2].workflow_version == 2
@@ -243,8 +243,8 @@ async def test_analytics_rows_name_the_version_on_which_each_attempt_ran(play):
     await play.migrate()
     play.now += 1
     await play.rest()
-    rows = Rows()
-    add_rows(rows, play.x(), Layout(play.state.definitions[play.x().plan].plan))
+    rows = RowBatch()
+    add_rows(rows, play.x(), PlanLookup(play.state.definitions[play.x().plan].plan))
     assert [(row.status, row.version) for row in rows.steps] == [("dead_letter", 1), ("completed", 2)]
     assert [row.version for row in rows.waits if row.waited_for == "dead_letter"] == [1]
     assert [(row.migrated_from, row.version) for row in rows.executions] == [(1, 2)]
@@ -362,8 +362,8 @@ async def test_a_signal_that_came_early_decides_no_approval_that_it_was_not_judg
 async def test_commands_that_name_steps_by_their_old_numbers_are_refused(play):
     await begun(play, chain(GO, signal("b"), signal("c")), chain(GO))
     await play.migrate()
-    assert type(play.do(c.Signal("x", "c", b"\xc0", segments=[2]))) is Refused
-    assert type(play.do(c.SkipStep("x", 2, (), b"\xc0", "", "", ""))) is Refused
+    assert type(play.do(c.Signal("x", "c", b"\xc0", segments=[2]))) is CommandRefused
+    assert type(play.do(c.SkipStep("x", 2, (), b"\xc0", "", "", ""))) is CommandRefused
 
 
 async def test_a_paused_execution_moves_stays_paused_and_loses_no_signal(play):
@@ -443,7 +443,7 @@ async def test_a_retry_and_a_fork_go_on_with_the_new_version(play, sink):
     play.do(c.Revive("x", encode_execution(play.x()), "ann", "", ""))
     await play.rest()
     assert (play.x().status, set(play.ran.values()), keys(sink)) == ("failed", {1}, ["x:b"])
-    fork = forked(
+    fork = build_fork(
         play.x(), play.state.definitions[play.plan(2)].program, "b", id="y", inputs=None, results={}
     )
     play.do(c.Fork("y", encode_execution(fork), "b", TENANT, "ann", ""))

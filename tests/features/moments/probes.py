@@ -9,13 +9,13 @@ from weakref import WeakSet
 
 from msgspec import Struct
 
-from node.coordinator.replay.booking import _ledgers
-from node.coordinator.replay.jobs import Job, Reading
+from node.coordinator.replay.jobs import RecordingJob, RecordingReader
+from node.coordinator.replay.ledger_builder import _ledgers
 from node.coordinator.replay.timeline import Timeline
 from node.errors import NotRecorded
 
 _seen: list[Timeline] = []
-_readings: WeakSet[Reading] = WeakSet()
+_readings: WeakSet[RecordingReader] = WeakSet()
 
 
 class Probed(Struct):
@@ -26,14 +26,14 @@ class Probed(Struct):
     has_ledger: bool
 
 
-class Probe(Job[Probed], frozen=True):
+class Probe(RecordingJob[Probed], frozen=True):
     """Its timeline takes `timeline_s` longer, and it `own_s`."""
 
     timeline_s: float = 0.0
     own_s: float = 0.0
     also: str = ""
 
-    def answer(self, reading: Reading) -> Probed:
+    def execute(self, reading: RecordingReader) -> Probed:
         advance = Timeline.advance
 
         def slowly(timeline: Timeline, moves_max: int) -> bool:
@@ -50,25 +50,25 @@ class Probe(Job[Probed], frozen=True):
         return Probed(os.getpid(), _seen.index(timeline), timeline.last, os.nice(0) > 0, timeline in _ledgers)
 
 
-class Linger(Job[int], frozen=True):
+class Linger(RecordingJob[int], frozen=True):
     """How many readings of earlier jobs are still there. It leaves its own in a cycle."""
 
-    def answer(self, reading: Reading) -> int:
+    def execute(self, reading: RecordingReader) -> int:
         cycle: list[object] = [reading]
         cycle.append(cycle)
         _readings.add(reading)
         return len(_readings) - 1
 
 
-class Fail(Job[int], frozen=True):
+class Fail(RecordingJob[int], frozen=True):
     how: str
 
-    def answer(self, reading: Reading) -> int:
+    def execute(self, reading: RecordingReader) -> int:
         if self.how == "memory":
             return len(bytearray(1 << 32))
         if self.how == "fault":
             raise KeyError("a value of the user's")
         if self.how == "rule":
-            with patch.object(Timeline, "first_wrong", return_value=1):
+            with patch.object(Timeline, "first_divergent_event", return_value=1):
                 reading.timeline(self.id)
         raise NotRecorded("not so far", last_event=4, exact_until=5)

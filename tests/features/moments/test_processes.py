@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.cluster.wire import from_wire, to_wire
-from node.coordinator.replay.origins.job import FindOrigin
+from node.cluster.rpc.wire import from_wire, to_wire
+from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.replay.process import limits
-from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLarge, places_of
+from node.errors import NotFound, NotRecorded, Overloaded, ThaiyyalError, TooLarge, error_location
+from node.language import codec
 from tests.features.moments.probes import Fail, Linger, Probe
 from tests.level2_rig import Level2, level2
 from tests.marks_rig import step
 from tests.transcripts import transcribed
-from workflow import codec
 
 SUM = {"nodes": [step("a", "expression", expression="1 + 2")]}
 WAITS = {
@@ -48,9 +48,9 @@ async def test_a_timeline_serves_until_its_execution_moves_and_only_those_who_ma
     replays, id = bench.engine.replays, (await bench.start(WAITS)).id
     await waiting_at(bench, id, "a")
     assert replays.figures()["processes"] == 0
-    first = await replays.ask(Probe(id, timeline_s=0.25))
+    first = await replays.run_job(Probe(id, timeline_s=0.25))
     assert (first.pid != os.getpid(), first.is_nice, first.has_ledger) == (True, True, True)
-    assert await replays.ask(Probe(id)) == first
+    assert await replays.run_job(Probe(id)) == first
 
     await bench.engine.signal(id, "a", codec.encode(1.0))
     await waiting_at(bench, id, "b")
@@ -64,15 +64,15 @@ async def test_a_timeline_serves_until_its_execution_moves_and_only_those_who_ma
     )
     for job in (Probe(id), Probe(own.id, also=id)):
         with acting_as(stranger), pytest.raises(NotFound, match=id):
-            await replays.ask(job)
-    assert await replays.ask(Probe(id)) == later
+            await replays.run_job(job)
+    assert await replays.run_job(Probe(id)) == later
 
     async def nothing(*_: Any, **__: Any) -> list[Any]:
         return []
 
     monkeypatch.setattr(bench.engine.stores, "has_recording", nothing)
     monkeypatch.setattr(bench.engine.stores, "recording", nothing)
-    assert (await replays.ask(Probe(id))).last == 0, "what the store has dropped is not shown"
+    assert (await replays.run_job(Probe(id))).last == 0, "what the store has dropped is not shown"
 
     await replays.end_idle(asyncio.get_running_loop().time() + 1)
     with pytest.raises(ProcessLookupError):
@@ -84,18 +84,18 @@ async def test_a_job_that_fails_says_how_and_the_next_one_is_answered(
 ) -> None:
     replays, id = bench.engine.replays, (await bench.run(SUM)).id
     with pytest.raises(NotRecorded) as raised:
-        await replays.ask(Fail(id, "rule"))
-    assert places_of(from_wire(to_wire(raised.value))) == {"last_event": 4, "exact_until": 5}
+        await replays.run_job(Fail(id, "rule"))
+    assert error_location(from_wire(to_wire(raised.value))) == {"last_event": 4, "exact_until": 5}
     with pytest.raises(TooLarge, match="memory_bytes_max"):
-        await replays.ask(Fail(id, "memory"))
+        await replays.run_job(Fail(id, "memory"))
     with pytest.raises(ThaiyyalError, check=transcribed()):
-        await replays.ask(Fail(id, "fault"))
+        await replays.run_job(Fail(id, "fault"))
     [fault] = [each.trace for each in caplog.records if getattr(each, "event", "") == "moments.fault"]
     assert fault.endswith("KeyError")
 
-    os.kill((await replays.ask(Probe(id))).pid, signal.SIGKILL)
+    os.kill((await replays.run_job(Probe(id))).pid, signal.SIGKILL)
     with pytest.raises(NotRecorded):
-        await replays.ask(Fail(id, "rule"))
+        await replays.run_job(Fail(id, "rule"))
     told = [each.execution_id for each in caplog.records if getattr(each, "event", "") == "moments.inexact"]
     assert (told, replays.figures()["inexact_total"]) == ([id], 1)
 
@@ -105,13 +105,13 @@ async def test_a_slow_timeline_goes_on_a_slow_job_is_killed_and_a_third_at_once_
 ) -> None:
     replays = bench.engine.replays
     a, b, c, slow = [(await bench.run(SUM)).id for _ in range(4)]
-    of_a, of_b = await asyncio.gather(replays.ask(Probe(a)), replays.ask(Probe(b)))
+    of_a, of_b = await asyncio.gather(replays.run_job(Probe(a)), replays.run_job(Probe(b)))
     assert of_a.pid != of_b.pid
-    assert [(await replays.ask(Probe(id))).pid for id in (b, a)] == [of_b.pid, of_a.pid]
+    assert [(await replays.run_job(Probe(id))).pid for id in (b, a)] == [of_b.pid, of_a.pid]
 
     monkeypatch.setattr(limits, "turn_s_max", 0.05)
     jobs = (Probe(a, own_s=0.5), Probe(b, own_s=0.5), Probe(c))
-    *_, third = await asyncio.gather(*map(replays.ask, jobs), return_exceptions=True)
+    *_, third = await asyncio.gather(*map(replays.run_job, jobs), return_exceptions=True)
     assert (type(third), third.limit, replays.figures()["refused_total"]) == (
         Overloaded,
         "computations_max",
@@ -120,14 +120,14 @@ async def test_a_slow_timeline_goes_on_a_slow_job_is_killed_and_a_third_at_once_
 
     monkeypatch.setattr(limits, "job_s_max", 0.6)
     with pytest.raises(Overloaded, check=transcribed()):
-        await replays.ask(Probe(slow, timeline_s=1.0))
+        await replays.run_job(Probe(slow, timeline_s=1.0))
     monkeypatch.setattr(limits, "job_s_max", 10.0)
-    again = await replays.ask(Probe(slow, timeline_s=60))
+    again = await replays.run_job(Probe(slow, timeline_s=60))
     assert again.last > 0
 
     monkeypatch.setattr(limits, "job_s_max", 0.3)
     with pytest.raises(TooLarge, check=transcribed("0.3 s")):
-        await replays.ask(Probe(slow, own_s=60))
+        await replays.run_job(Probe(slow, own_s=60))
     with pytest.raises(ProcessLookupError):
         os.kill(again.pid, 0)
 
@@ -139,8 +139,8 @@ async def test_a_process_starts_in_any_folder_follows_deep_expressions_and_keeps
     (tmp_path / "workflow.py").write_text("raise SystemExit")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("sys.path", [path for path in sys.path if path])
-    assert [await replays.ask(Linger(id)) for _ in range(2)] == [0, 0]
-    origin = await replays.ask(FindOrigin(id, "[" * 62 + "node.a" + "]" * 62))
+    assert [await replays.run_job(Linger(id)) for _ in range(2)] == [0, 0]
+    origin = await replays.run_job(LineageJob(id, "[" * 62 + "node.a" + "]" * 62))
     assert origin.lines[-1].name == "node.a"
 
 
@@ -149,14 +149,14 @@ async def test_a_job_waits_for_the_process_that_has_just_computed_its_costly_tim
 ) -> None:
     replays, id = bench.engine.replays, (await bench.run(SUM)).id
     monkeypatch.setattr(limits, "turn_s_max", 0.05)
-    await replays.ask(Linger(id))
-    first = asyncio.create_task(replays.ask(Probe(id, timeline_s=0.1, own_s=1.0)))
+    await replays.run_job(Linger(id))
+    first = asyncio.create_task(replays.run_job(Probe(id, timeline_s=0.1, own_s=1.0)))
     await asyncio.sleep(0)
-    assert await replays.ask(Probe(id)) == await first
+    assert await replays.run_job(Probe(id)) == await first
 
 
 async def test_below_its_feature_level_nothing_is_recorded_and_no_process_starts() -> None:
     async with level2(level=14) as bench:
         with pytest.raises(NotRecorded, check=transcribed("15")):
-            await bench.engine.replays.ask(Probe((await bench.run(SUM)).id))
+            await bench.engine.replays.run_job(Probe((await bench.run(SUM)).id))
         assert bench.engine.replays.figures()["processes"] == 0

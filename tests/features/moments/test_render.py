@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from node.api.render import step_object
-from node.features.moments import render
-from node.features.moments.questions import MomentFound
+from node.api.responses.render import step_object
+from node.features.debugging.time_travel import render
+from node.features.debugging.time_travel.queries import StateAtEventResponse
 from tests.features.migrations.play import ALONE, signal, value
 from tests.marked import flow, step
 from tests.unit.moments.scene import Scene
@@ -20,7 +20,7 @@ async def test_a_step_is_written_once_unless_it_has_a_text_that_may_tell_of_a_va
     moment = scene.at()
     render._plain_step.cache_clear()
     for _ in range(2):
-        written = json.loads(render.moment_json(MomentFound(moment, [], [])))
+        written = json.loads(render.state_at_event_json(StateAtEventResponse(moment, [], [])))
         assert written["steps"] == [step_object(each) for each in moment.view.steps]
     kept = render._plain_step.cache_info()
     assert (len(written["steps"]), kept.currsize, kept.hits) == (3, 1, 1)

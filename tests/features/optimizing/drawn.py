@@ -14,15 +14,15 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.inprocess import InProcess
-from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import HttpFailed, HttpResponse, Services, Settings
 from tests.bundles_rig import encoded
 from tests.features.optimizing.rig import SINCE
 from tests.sim.coordinator import virtual
-from workflow.execute import run_segment
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import HttpFailed, HttpResponse, Services, Settings
 
 SLOWEST_S = 3.0
 """No answer takes longer, if it comes at all."""
@@ -158,7 +158,7 @@ def run(payload, numbers):
     async def one(number):
         http = _Services()
         services = Services(Settings(allow_http=True), now=lambda: datetime.now(UTC), http=http)
-        engine = InProcess(
+        engine = InProcessEngine(
             compiled,
             lambda task: run_segment(plan, task, services),
             _Clock(SINCE + 600 * (number + 1)),

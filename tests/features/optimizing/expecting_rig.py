@@ -9,19 +9,19 @@ import tempfile
 import msgspec
 from msgspec.structs import replace
 
-from node.coordinator.leader.usual_times import Usual
-from node.features.analytics.making.rows import add_rows
-from node.features.analytics.making.timeline import Layout
-from node.features.analytics.schema import Rows
-from node.features.optimizing.expecting.part import Expecting
-from node.inquiry import Answered, Freshness, answer_of
-from node.worker.usage import bytes_given
+from node.analytics_query import AnalyticsResult, Freshness, result_type_of
+from node.coordinator.leader.reads.duration_cache import DurationStats
+from node.features.analytics.row_builders.rows import add_rows
+from node.features.analytics.row_builders.timeline import PlanLookup
+from node.features.analytics.schema import RowBatch
+from node.features.optimizer.estimates.service import DurationFetcher
+from node.language import codec
+from node.language.messages import Usage
+from node.worker.runtime.usage import task_input_size
 from tests.features.analytics.rig import tables_with
 from tests.unit.coordinator.dispatch_rig import cluster_of, stays
 from tests.unit.coordinator.plans import done
 from tests.waiting import until
-from workflow import codec
-from workflow.messages import Usage
 
 
 class Timed:
@@ -31,7 +31,7 @@ class Timed:
     def __init__(self, cluster):
         self.cluster = cluster
         self.script = lambda task, plan, seconds: None
-        self.rows = Rows()
+        self.rows = RowBatch()
         self.parts = []
         self.queries = []
         self.is_behind = False
@@ -73,14 +73,14 @@ class Timed:
         if self.failure is not None:
             raise self.failure
         if self.is_behind:
-            return Answered([Usual()] * len(inquiry.wanted), Freshness("v1", 0.0))
+            return AnalyticsResult([DurationStats()] * len(inquiry.wanted), Freshness("v1", 0.0))
         with (
             tempfile.TemporaryDirectory() as folder,
             tables_with(folder, self.rows, tenant=whose.tenant) as tables,
         ):
             answer = msgspec.msgpack.encode(inquiry.answer(tables))
-        return Answered(
-            msgspec.msgpack.decode(answer, type=answer_of(type(inquiry))), Freshness("v1", self.now())
+        return AnalyticsResult(
+            msgspec.msgpack.decode(answer, type=result_type_of(type(inquiry))), Freshness("v1", self.now())
         )
 
     def beside(self, part):
@@ -92,7 +92,7 @@ class Timed:
         def note(batch, fx):
             applied(batch, fx)
             for each in fx.finished if coordinator.is_leading else ():
-                add_rows(self.rows, each.execution, Layout(each.definition.plan))
+                add_rows(self.rows, each.execution, PlanLookup(each.definition.plan))
 
         coordinator.replica.on_applied = note
 
@@ -104,7 +104,7 @@ class Timed:
             took_s, result = self.script(task, plan, seconds) or (seconds, done(plan, task.segment))
             timings = {step: (0, int(took_s * 1e6 / len(result.timings))) for step in result.timings}
             result = replace(
-                result, timings=timings, usage=Usage(int(took_s * 1e6), bytes_in=bytes_given(task))
+                result, timings=timings, usage=Usage(int(took_s * 1e6), bytes_in=task_input_size(task))
             )
             key = task.execution_id, task.segment, task.path, task.attempt
             asyncio.get_running_loop().call_later(
@@ -112,7 +112,7 @@ class Timed:
             )
 
         pool.behave, pool.credits_max = begin, 200
-        worker.agent.use(pool)
+        worker.agent.set_pool(pool)
 
 
 @contextlib.asynccontextmanager
@@ -128,7 +128,7 @@ async def timed(directory, plans, *, voters=1, **more):
         for node in cluster.nodes.values():
             found.note_ends(node.coordinator)
         for node in cluster.nodes.values():
-            found.beside(Expecting(node.coordinator, found.ask))
+            found.beside(DurationFetcher(node.coordinator, found.ask))
         await asyncio.sleep(0.1)
         try:
             yield found

@@ -9,14 +9,14 @@ import random
 import statistics
 import tempfile
 
-from node.coordinator.leader.reads import ended
-from node.features.analytics.making.rows import add_rows
-from node.features.analytics.making.timeline import Layout
-from node.features.analytics.schema import Rows
-from node.features.optimizing.paper.beside import Asked
-from node.features.optimizing.paper.comparing import Paper
-from node.features.optimizing.paper.inquiries import WorkBeside
-from node.features.optimizing.paper.outcome import Change
+from node.coordinator.leader.reads.execution_reads import read_ended
+from node.features.analytics.row_builders.rows import add_rows
+from node.features.analytics.row_builders.timeline import PlanLookup
+from node.features.analytics.schema import RowBatch
+from node.features.optimizer.simulation.analytics_queries import ReadBackgroundWork
+from node.features.optimizer.simulation.background_work import ReplaySelection
+from node.features.optimizer.simulation.comparison import WhatIfSimulation
+from node.features.optimizer.simulation.messages import WhatIfScenario
 from tests.features.analytics.rig import tables_with
 from tests.features.optimizing.rig import SINCE, UNTIL, History, step
 
@@ -99,25 +99,25 @@ def add_loop(history, times, at_once, at):
 @contextlib.contextmanager
 def on_paper(history, payload, *, since=SINCE, until=UNTIL, seen=None, **more):
     """Gives a function of a change. `seen`: the workflows that the caller may read; the node reads the other work."""
-    rows = history if isinstance(history, Rows) else history.rows
+    rows = history if isinstance(history, RowBatch) else history.rows
     with tempfile.TemporaryDirectory() as folder:
         if seen is not None:
             with tables_with(folder, rows) as tables:
-                more["beside"] = WorkBeside(
-                    Asked("order", 1, since, until, 10_000, 60_000, "default")
+                more["beside"] = ReadBackgroundWork(
+                    ReplaySelection("order", 1, since, until, 10_000, 60_000, "default")
                 ).answer(tables)
         with tables_with(folder, rows, workflows=seen) as tables:
-            paper = Paper(tables, "order", 1, payload, since, until, **more)
-            yield lambda **change: paper.what_if(Change(**change))
+            paper = WhatIfSimulation(tables, "order", 1, payload, since, until, **more)
+            yield lambda **change: paper.what_if(WhatIfScenario(**change))
 
 
 async def really_run(engine, payload, inputs):
     """The rows of one execution for each of `inputs`, by a `level2` of tests/level2_rig.py."""
-    rows = Rows()
+    rows = RowBatch()
     for view in [await engine.start(json.loads(payload), each) for each in inputs]:
         await engine.end(view.id)
-        x, plan = await ended(engine.engine, view.id)
-        add_rows(rows, x, Layout(plan))
+        x, plan = await read_ended(engine.engine, view.id)
+        add_rows(rows, x, PlanLookup(plan))
     for row in (*rows.executions, *rows.steps, *rows.waits):
         row.workflow, row.version = "order", 1
     return rows

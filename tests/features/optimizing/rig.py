@@ -13,12 +13,12 @@ from pathlib import Path
 
 import msgspec
 
-from node.features.analytics.inquiries import Select
+from node.features.analytics.analytics_queries import Select
 from node.features.analytics.process.engine import connect
-from node.features.analytics.process.tables import Tables
-from node.features.analytics.schema import ExecutionRow, Rows, StepRow
-from node.features.optimizing.inquiries import FindSuggestions
-from node.features.optimizing.patches import patched
+from node.features.analytics.process.tables import AnalyticsViews
+from node.features.analytics.schema import ExecutionRow, RowBatch, StepRow
+from node.features.optimizer.analytics_queries import FindSuggestions
+from node.features.optimizer.patches import apply_edits
 from tests.features.analytics.rig import write_parts
 
 SINCE = 1_793_577_600.0
@@ -46,7 +46,7 @@ class History:
 
     def __init__(self, workflow="order"):
         self.workflow = workflow
-        self.rows = Rows()
+        self.rows = RowBatch()
         self._written = b"", []
         self._folder = tempfile.mkdtemp()
         weakref.finalize(self, shutil.rmtree, self._folder)
@@ -97,7 +97,7 @@ class History:
         with contextlib.chdir(self._folder), contextlib.closing(connect()) as connection:
             if (encoded := msgspec.json.encode(self.rows)) != self._written[0]:
                 self._written = encoded, write_parts(self.rows)
-            yield Tables(connection, Path("work"), self._written[1], now=UNTIL)
+            yield AnalyticsViews(connection, Path("work"), self._written[1], now=UNTIL)
 
     def findings(self, kind, payload, *, version=1, **more):
         """Each evidence is checked as well: `analytics sql` gives its columns and rows."""
@@ -120,4 +120,4 @@ class History:
 
 def after(payload, found):
     """The steps of the patched definition, by id."""
-    return {each["id"]: each for each in json.loads(patched(payload, found.edits))["nodes"]}
+    return {each["id"]: each for each in json.loads(apply_edits(payload, found.edits))["nodes"]}

@@ -7,11 +7,11 @@ import contextlib
 import json
 
 from node.coordinator.compiler import language_compiler
-from node.features.optimizing.patches import patched
-from node.worker.user_steps import current_attempt, load_step_types
+from node.features.optimizer.patches import apply_edits
+from node.language.steps.base import HttpResponse
+from node.language.steps.registry import LEVEL1
+from node.worker.python_steps.user_steps import current_attempt, load_step_types
 from tests.level2_rig import level2, output
-from workflow.steps.base import HttpResponse
-from workflow.steps.registry import LEVEL1
 
 STEPS = "tests.features.optimizing.shaped_steps"
 TYPES = {name: each for name, each in load_step_types([STEPS]).items() if name in ("price_of", "rate_of")}
@@ -77,7 +77,7 @@ class Runs:
 
     async def compare(self, payload, found, all_inputs):
         """The patched one gives what the other does; the answer is their statuses."""
-        after, statuses = patched(payload, found.edits), []
+        after, statuses = apply_edits(payload, found.edits), []
         for inputs in all_inputs:
             was = await self.result(payload, inputs)
             assert await self.result(after, inputs) == was, (inputs, after.decode())

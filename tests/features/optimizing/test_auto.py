@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.coordinator.leader.logins import Login
+from node.coordinator.leader.security.login_cache import LoginClaims
 from node.coordinator.run import commands as c
-from node.coordinator.state.api_tokens import ApiToken
+from node.coordinator.state.auth.api_tokens import ApiToken
 from tests.decisions_rig import ask
 from tests.features.optimizing.trying_rig import WRITE, found, order, trying
 from tests.releases_rig import refused
@@ -125,7 +125,7 @@ async def test_it_ends_with_the_rights_of_its_person_and_takes_its_release_along
     if end == "revoked":
         await rig.leader.propose(c.RevokeApiToken("ci"))
     elif end == "demoted":
-        rig.leader.rights.logins.note(Login("jwt:ci", {"default": "viewer"}, (), now))
+        rig.leader.authorizer.logins.record(LoginClaims("jwt:ci", {"default": "viewer"}, (), now))
     else:
         rig.wait(DAY)
     assert not (await auto_of(rig))["on"]

@@ -10,12 +10,12 @@ from collections import Counter
 import pytest
 
 from node.coordinator.compiler import language_compiler
-from node.features.analytics.making.rows import add_rows
-from node.features.analytics.making.timeline import Layout
-from node.features.optimizing.outline import Outline
-from node.features.optimizing.patches import patched, set_field
-from node.features.optimizing.rules import KINDS
-from node.features.optimizing.safety import needs_person
+from node.features.analytics.row_builders.rows import add_rows
+from node.features.analytics.row_builders.timeline import PlanLookup
+from node.features.optimizer.outline import WorkflowOutline
+from node.features.optimizer.patches import apply_edits, set_field
+from node.features.optimizer.rules import KINDS
+from node.features.optimizer.safety import manual_review_reason
 from tests.features.optimizing.drawn import CURED_BY, SLOWEST_S, drawn, run
 from tests.features.optimizing.rig import History
 from tests.seeds import fresh_seed
@@ -54,12 +54,12 @@ def test_no_edit_that_needs_no_person_changes_a_result():
     first, seen = fresh_seed(), Counter()
     for seed in range(first, first + 2000):
         payload, rng = drawn(seed), random.Random(seed)
-        outline, numbers = Outline(payload), range(20)
-        taken = [edit for edit in edits_for(payload, rng) if not needs_person(outline, [edit])]
+        outline, numbers = WorkflowOutline(payload), range(20)
+        taken = [edit for edit in edits_for(payload, rng) if not manual_review_reason(outline, [edit])]
         before = results(payload, numbers) if taken else []
         seen.update(status for status, _, _ in before)
         for edits in [[edit] for edit in rng.sample(taken, min(len(taken), 3))] + [taken] * (len(taken) > 1):
-            assert results(patched(payload, edits), numbers) == before, (seed, edits)
+            assert results(apply_edits(payload, edits), numbers) == before, (seed, edits)
             seen["changes"] += 1
         if seen["failed"] and seen["changes"] >= (600 if IS_SOAK else 15):
             print(dict(seen))
@@ -75,8 +75,8 @@ def test_edits_that_are_left_to_a_person_do_change_results():
         edits = [each for each in edits_for(payload, random.Random(seed)) if each.path[-1] in wanted]
         before = results(payload, range(20)) if edits else []
         for edit in edits:
-            if results(patched(payload, [edit]), range(20)) != before:
-                assert needs_person(Outline(payload), [edit]), (seed, edit)
+            if results(apply_edits(payload, [edit]), range(20)) != before:
+                assert manual_review_reason(WorkflowOutline(payload), [edit]), (seed, edit)
                 wanted.discard(edit.path[-1])
         if not wanted:
             return
@@ -86,7 +86,7 @@ def test_edits_that_are_left_to_a_person_do_change_results():
 def suggested(payload):
     """By all rules, from what the executions of a definition have left in the tables."""
     control, history = language_compiler()(payload).control, History()
-    layout = Layout(control)
+    layout = PlanLookup(control)
     for number, (execution, *_) in enumerate(run(payload, RECORDED), 1):
         execution.workflow_id, execution.workflow_version, execution.number = history.workflow, 1, number
         add_rows(history.rows, execution, layout)
@@ -102,7 +102,7 @@ def test_what_the_rules_give_to_auto_changes_no_result_of_later_executions():
         taken = [found for found in suggested(payload) if not found.needs_person]
         before = results(payload, LATER) if taken else []
         for found in taken:
-            assert results(patched(payload, found.edits), LATER) == before, (seed, found.title)
+            assert results(apply_edits(payload, found.edits), LATER) == before, (seed, found.title)
             kinds[found.kind] += 1
     print(dict(kinds))
     assert kinds.keys() >= ({"timeouts", "retries"} if IS_SOAK else {"retries"})

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from node.features.optimizing.patches import patched
+from node.features.optimizer.patches import apply_edits
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
 from tests.seeds import some
@@ -118,7 +118,7 @@ async def test_steps_that_only_policies_keep_apart_become_one_task():
     [found] = found_in(payload, waiting())
     assert found.title == transcribed("a, b, c, d", "4")
     assert found.promise.low < 0.02 < found.promise.high < 0.05
-    assert len(stored(patched(payload, found.edits))["control"].segments) == 1
+    assert len(stored(apply_edits(payload, found.edits))["control"].segments) == 1
     async with runs() as cluster:
         assert await cluster.compare(payload, found, [{}]) == ["completed"]
 

@@ -7,9 +7,9 @@ from functools import cache
 
 import pytest
 
-from node.coordinator.state.keyed import KeyedLimits
+from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
-from node.features.optimizing.patches import patched
+from node.features.optimizer.patches import apply_edits
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
 from tests.seeds import some
@@ -98,7 +98,7 @@ async def test_the_patch_gives_the_same_results_and_a_hit_runs_nothing(name):
     [found] = found_in(SAME[name])
     async with runs() as cluster:
         assert "completed" in await cluster.compare(SAME[name], found, INPUTS)
-        view = await cluster.engine.run(json.loads(patched(SAME[name], found.edits)), INPUTS[2])
+        view = await cluster.engine.run(json.loads(apply_edits(SAME[name], found.edits)), INPUTS[2])
         assert view.status == "completed"
         assert "quote" not in view.node_results
         assert cluster.engine.engine.replica.state.keyed.cache
@@ -114,7 +114,7 @@ async def test_a_full_cache_and_a_key_that_cannot_be_made_change_nothing():
 def test_facts_name_the_step_that_has_the_value():
     payload = flow(QUOTE, USE, facts={"asked": "node.quote.asked"})
     [found] = found_in(payload)
-    assert json.loads(patched(payload, found.edits))["facts"] == {"asked": "node.quote_value.asked"}
+    assert json.loads(apply_edits(payload, found.edits))["facts"] == {"asked": "node.quote_value.asked"}
 
 
 def test_keys_differ_by_workflow_and_by_what_is_written_and_have_no_secret():
@@ -155,7 +155,7 @@ def test_nothing_is_said_where_no_patch_is_right(name):
 
 def test_a_step_that_has_its_cache_gets_no_second():
     [found] = found_in(flow(QUOTE, USE))
-    assert found_in(patched(flow(QUOTE, USE), found.edits)) == []
+    assert found_in(apply_edits(flow(QUOTE, USE), found.edits)) == []
 
 
 NO_GAIN = {

@@ -9,12 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from cli.main import _run
-from cli.optimizing import trying as trying_command
-from node.features.optimizing.inquiries import Findings, FindSuggestions
-from node.features.optimizing.looking import used_of
-from node.features.optimizing.rows import Seen
-from node.features.optimizing.state import NoteLook
-from node.features.optimizing.suggestion import Evidence
+from cli.optimizer import experiments as trying_command
+from node.features.optimizer.analysis import recent_usage
+from node.features.optimizer.analytics_queries import FindSuggestions, RuleResult
+from node.features.optimizer.rows import AnalysisSummary
+from node.features.optimizer.state import RecordAnalysis
+from node.features.optimizer.suggestion import Evidence
 from tests.decisions_rig import deciding, token
 from tests.features.masking import mask_numbers
 from tests.features.optimizing.paper_rig import held
@@ -53,8 +53,10 @@ def typed(capsys, monkeypatch, tmp_path):
 
 async def listed(rig, *suggestions):
     """As a look that is not stale."""
-    seen = Seen(1, used_of(rig.leader.state, KEY, rig.leader.cluster_clock.now())[0], 1000, 1.0)
-    await rig.leader.propose(NoteLook(KEY, seen, list(suggestions), []))
+    seen = AnalysisSummary(
+        1, recent_usage(rig.leader.state, KEY, rig.leader.cluster_clock.now())[0], 1000, 1.0
+    )
+    await rig.leader.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
 
 
 async def test_the_list_is_a_table_where_that_fits_and_has_the_cost_of_each(rig, typed):
@@ -91,7 +93,7 @@ async def test_an_empty_list_says_why(rig, typed):
 
 async def test_a_look_that_was_cut_short_does_not_say_that_there_is_nothing(rig, typed, monkeypatch):
     await rig.run(1)
-    for findings in (Findings(is_cut=True), Findings(has_raised=True)):
+    for findings in (RuleResult(is_cut=True), RuleResult(has_raised=True)):
         monkeypatch.setattr(FindSuggestions, "answer", lambda *_, findings=findings: findings)
         rig.wait(100)
         err = (await typed(rig.node, "order"))[2]
@@ -136,7 +138,7 @@ async def test_a_patch_is_all_that_standard_output_has(rig, typed, tmp_path):
 async def test_try_says_how_long_it_takes_and_is_followed_to_its_end(
     rig, typed, monkeypatch, seconds, status, says
 ):
-    monkeypatch.setattr(trying_command, "_LOOK_S", 0.02)
+    monkeypatch.setattr(trying_command, "_POLL_INTERVAL_S", 0.02)
     await rig.find(found("a"))
     await rig.run(20)
     rig.wait(60)

@@ -5,7 +5,7 @@ import json
 import random
 import statistics
 
-from node.features.optimizing.patches import patched
+from node.features.optimizer.patches import apply_edits
 from tests.features.optimizing.rig import History, flow, step
 from tests.seeds import some
 from tests.transcripts import transcribed
@@ -88,7 +88,7 @@ def test_a_loop_takes_more_at_once_where_times_were_flat_under_more_and_the_prom
     joined(history, served(flat, [9000.0 + 60 * at for at in range(3)], items=16, of_loop=8), version=2)
     [found] = history.found("concurrency", looping(2), others={2: looping(8)})
     assert (found.title, found.needs_person) == ("each: max_concurrency 2 -> 8", "")
-    assert json.loads(patched(looping(2), found.edits)) == json.loads(looping(8))
+    assert json.loads(apply_edits(looping(2), found.edits)) == json.loads(looping(8))
     assert found.promise.low <= p95(served(flat, bursts(40, [1]), items=8, of_loop=8)) <= found.promise.high
     assert found.promise.high < found.promise.before / 2
     assert found.costs == (transcribed("4"),)

@@ -8,22 +8,27 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
-from cli.output import range_text
+from cli.ui.output import range_text
 from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader import expected, usual_times
-from node.coordinator.leader.usual_times import Kept, Subject, Usual, UsualTimes
+from node.coordinator.leader.reads import duration_cache, eta
+from node.coordinator.leader.reads.duration_cache import (
+    CachedDurations,
+    DurationCache,
+    DurationKey,
+    DurationStats,
+)
+from node.coordinator.prediction.step_stats import times_of
 from node.coordinator.run import commands as c
 from node.errors import Unavailable
-from node.features.cost.budgets.under_way import under_way
-from node.features.schedules.background import Timekeeper
-from node.predicting.steps import times_of
+from node.features.cost.budgets.running_executions import find_running_executions
+from node.features.triggers.background import ScheduleService
+from node.language.messages import StepPolicy
 from tests.features.optimizing.expecting_rig import evenly, timed
 from tests.features.schedules.rig import Scheduled
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import only, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
-from workflow.messages import StepPolicy
 
 approx = pytest.approx
 TWO = chain(2, level=2)
@@ -91,7 +96,7 @@ async def test_who_waits_or_reads_what_has_just_begun_costs_nothing_and_a_fault_
         young = await t.start("order", 8, 2)
         assert await t.left(young) is None
         await asyncio.sleep(1)
-        monkeypatch.setattr(expected, "bytes_given", None)
+        monkeypatch.setattr(eta, "task_input_size", None)
         assert await t.left(young) is None
         assert (await t.leader.why(young)).reasons[0].code == "running"
         assert t.cluster.remote.empty_at("v1", None) is None
@@ -273,8 +278,8 @@ async def test_a_schedule_tells_of_a_run_that_is_expected_to_end_too_late(tmp_pa
     async with timed(tmp_path, PLANS) as t:
         await t.history("order", [(seconds, 30) for seconds in evenly(60, 120, 20)])
         schedules = Scheduled(t.cluster)
-        t.beside(Timekeeper(t.leader, schedules.ask, t.leader.start))
-        first = datetime.fromtimestamp(t.leader.judged_wall() + 60, UTC).isoformat()[:16]
+        t.beside(ScheduleService(t.leader, schedules.ask, t.leader.start))
+        first = datetime.fromtimestamp(t.leader.consensus_wall_time() + 60, UTC).isoformat()[:16]
         terms = {**terms, "when": {**terms["when"], "from": first}}
         await schedules.put(workflow="order", inputs={"seconds": [100.0, 30.0]}, **terms)
         await schedules.sleep_until(f"{first}Z")
@@ -295,18 +300,18 @@ async def test_a_budget_tells_what_is_under_way_and_when_the_last_of_it_ends(tmp
         await t.start("order", 8, 2)
         await t.start("one", 30)
         await asyncio.sleep(1)
-        found = await t.twice(lambda: under_way(t.leader, [whole, of_order, idle]))
+        found = await t.twice(lambda: find_running_executions(t.leader, [whole, of_order, idle]))
         assert found.keys() == {whole, of_order}
         assert (found[whole].executions, found[whole].expected_end) == (3, None)
         assert found[of_order].executions == 2
         assert [each - t.now() for each in found[of_order].expected_end] == approx([5.4, 8.6], abs=0.25)
         with acting_as(Caller("bob", "default", "unknown", "token")):
-            assert (await under_way(t.leader, [of_order]))[of_order].expected_end is None
+            assert (await find_running_executions(t.leader, [of_order]))[of_order].expected_end is None
 
 
 @virtual
 async def test_readers_get_no_more_of_the_leader_than_its_limit(tmp_path, monkeypatch):
-    monkeypatch.setattr(expected, "expectations_at_once_max", 5)
+    monkeypatch.setattr(eta, "expectations_at_once_max", 5)
     async with timed(tmp_path, PLANS) as t:
         await t.history("order", USUAL)
         ids = [await t.start("order", 8, 2) for _ in range(10)]
@@ -319,17 +324,17 @@ async def test_readers_get_no_more_of_the_leader_than_its_limit(tmp_path, monkey
 
 
 async def test_the_times_that_were_asked_for_least_lately_make_room(monkeypatch):
-    monkeypatch.setattr(usual_times, "usual_bytes_max", 250)
-    times = UsualTimes(lambda: 0.0)
-    a, b, last = (Subject("default", name, 1, b"") for name in "abc")
+    monkeypatch.setattr(duration_cache, "usual_bytes_max", 250)
+    times = DurationCache(lambda: 0.0)
+    a, b, last = (DurationKey("default", name, 1, b"") for name in "abc")
     for subject in (a, b, a, last):
-        times.put(subject, Kept(Usual(), 100, 1.0))
-    assert (list(times.kept), times.bytes) == ([a, last], 200)
+        times.put(subject, CachedDurations(DurationStats(), 100, 1.0))
+    assert (list(times.entries), times.bytes) == ([a, last], 200)
 
 
 def test_the_last_of_several_tasks_is_the_long_one_where_the_others_are_short():
     long, short = times_of(evenly(100, 200, 120)), times_of(evenly(1, 2, 120))
-    assert expected.last_of([(long, 0.0), *[(short, 0.0)] * 9]) == approx((110, 190), abs=2.5)
+    assert eta.time_until_all_end([(long, 0.0), *[(short, 0.0)] * 9]) == approx((110, 190), abs=2.5)
 
 
 def test_a_view_of_a_leader_that_expects_nothing_is_read():

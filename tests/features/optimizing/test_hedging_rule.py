@@ -2,7 +2,7 @@
 
 import random
 
-from node.features.optimizing.paper.outcome import Node
+from node.features.optimizer.simulation.messages import SimulationMember
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.seeds import some
 from tests.transcripts import transcribed
@@ -50,5 +50,10 @@ def test_what_may_not_run_twice_or_has_no_second_worker_is_not_hedged():
         flow(step("price"), language=1),
     ):
         assert history.found("hedging", payload) == []
-    assert history.found("hedging", PAYLOAD, nodes=(Node("a", 4), Node("b", 4, queues=("gpu",)))) == []
-    assert history.found("hedging", PAYLOAD, nodes=(Node("a", 4), Node("b", 4)))
+    assert (
+        history.found(
+            "hedging", PAYLOAD, nodes=(SimulationMember("a", 4), SimulationMember("b", 4, queues=("gpu",)))
+        )
+        == []
+    )
+    assert history.found("hedging", PAYLOAD, nodes=(SimulationMember("a", 4), SimulationMember("b", 4)))

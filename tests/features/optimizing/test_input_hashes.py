@@ -11,9 +11,15 @@ import duckdb
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.state.usage import decode_usage, encode_usage
+from node.coordinator.state.cost.usage import decode_usage, encode_usage
 from node.features.analytics.store.catalog import INPUT_HASHES
 from node.identity.master_keys import new_key_text
+from node.language.loading.loader import load
+from node.language.messages import Usage
+from node.language.plan import compile_plan
+from node.language.runtime.input_digest import compute_input_digest
+from node.language.steps.base import HttpResponse, RunState, Services
+from node.language.steps.registry import LEVEL1
 from tests.embedded_node import embedded_node, run_cli
 from tests.features.analytics.hands import rows, wait_fresh
 from tests.features.analytics.keeper_rig import voter
@@ -23,19 +29,13 @@ from tests.level2_rig import level2
 from tests.process.test_sealing import found_in_files
 from tests.unit.coordinator.plans import done
 from tests.unit.coordinator.test_history_copy import PLAN
-from workflow.asked import digest_of
-from workflow.messages import Usage
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import HttpResponse, RunState, Services
-from workflow.steps.registry import LEVEL1
 
 
 def digest(asking, *, brought=1.0, secret="one", id="x", **inputs):
     plan = compile_plan(load(flow(formula("before", "1"), asking), registry={**LEVEL1, **TYPES}))
     state = RunState(id)
     state.inputs, state.results["before"] = inputs, brought
-    return digest_of(plan, plan.steps[-1], state, Services(secrets={"KEY": secret}))
+    return compute_input_digest(plan, plan.steps[-1], state, Services(secrets={"KEY": secret}))
 
 
 def test_a_request_counts_by_what_is_sent_and_by_nothing_else_of_its_execution():
@@ -59,7 +59,7 @@ async def recorded(method, *, level=18, workflow_id="order", secret=b"k"):
         return HttpResponse(200, {}, b"")
 
     async with level2(http=service, level=level) as cluster:
-        cluster.engine.leader.reporting.input_hashes.secret = lambda: secret
+        cluster.engine.leader.reports.input_hashes.secret = lambda: secret
         finish = cluster.workers.finish
         cluster.workers.finish = lambda task, result: finish(
             task,

@@ -6,9 +6,9 @@ import logging
 import pytest
 
 from node.errors import TooLarge, Unavailable
-from node.features.optimizing import room, rows, rules, views
-from node.features.optimizing.inquiries import Findings, FindSuggestions
-from node.features.optimizing.room import Sample, spare_between
+from node.features.optimizer import rows, rules, spare_cpu, views
+from node.features.optimizer.analytics_queries import FindSuggestions, RuleResult
+from node.features.optimizer.spare_cpu import CpuSample, spare_between
 from tests.features.optimizing.trying_rig import found, order, trying
 from tests.releases_rig import refused
 from tests.transcripts import transcribed
@@ -26,7 +26,7 @@ async def test_they_look_once_an_hour_at_what_was_used_while_a_processor_is_to_s
     async def rules_asked(after_s):
         rig.wait(after_s)
         rig.tables.asked.clear()
-        await rig.office.look_at_due()
+        await rig.office.analyze_due()
         return rig.tables.asked["FindSuggestions"], rig.tables.asked.total()
 
     await rig.art.register_workflow(order(), workflow_id="unused")
@@ -44,21 +44,21 @@ async def test_they_look_once_an_hour_at_what_was_used_while_a_processor_is_to_s
 
 
 async def test_the_hourly_look_waits_for_no_tenant_and_comes_no_sooner_in_a_full_cluster(rig, monkeypatch):
-    monkeypatch.setattr(FindSuggestions, "answer", lambda inquiry, tables: Findings((found("a"),)))
+    monkeypatch.setattr(FindSuggestions, "answer", lambda inquiry, tables: RuleResult((found("a"),)))
     monkeypatch.setattr(rows, "entries_max", 0)
     await rig.run(20)
     rig.wait(3600)
-    async with rig.office._turn_of("order"), asyncio.timeout(10):
-        await rig.office.look_at_due()
+    async with rig.office._tenant_lock("order"), asyncio.timeout(10):
+        await rig.office.analyze_due()
     for _ in range(2):
-        await rig.office.look_at_due()
+        await rig.office.analyze_due()
         await rig.run(1)
         rig.wait(300)
     assert rig.office.counts["looks_total"] == 1
 
 
 async def test_left_to_itself_the_leader_looks_and_auto_tries_what_is_found(rig, monkeypatch):
-    monkeypatch.setattr(FindSuggestions, "answer", lambda inquiry, tables: Findings((found("a"),)))
+    monkeypatch.setattr(FindSuggestions, "answer", lambda inquiry, tables: RuleResult((found("a"),)))
     await rig.run(20)
     await rig.calls.set_auto("order", True)
     rig.wait(3600)
@@ -90,7 +90,7 @@ async def test_faults_of_rules_are_counted_and_logged_and_spare_the_other_rules(
     def answer(inquiry, tables):
         if inquiry.kind == "retries":
             raise TooLarge("it took longer than 10 s")
-        return Findings((found("a"), found("b", assumes=("x" * 40_000,))), ("a patch is refused",))
+        return RuleResult((found("a"), found("b", assumes=("x" * 40_000,))), ("a patch is refused",))
 
     monkeypatch.setattr(FindSuggestions, "answer", answer)
     await rig.run(1)
@@ -109,7 +109,7 @@ async def test_faults_of_rules_are_counted_and_logged_and_spare_the_other_rules(
 async def test_many_who_ask_at_once_share_their_looks(rig):
     await rig.run(1)
     since = rig.leader.cluster_clock.now()
-    assert all(await asyncio.gather(*[rig.office.look("order", since, 30.0) for _ in range(30)]))
+    assert all(await asyncio.gather(*[rig.office.request_analysis("order", since, 30.0) for _ in range(30)]))
     assert rig.office.counts["looks_total"] == 1
 
 
@@ -135,12 +135,14 @@ async def test_below_the_feature_level_it_says_so_and_proposes_nothing(tmp_path)
 
 
 async def test_a_sandbox_that_counts_no_ticks_is_not_busy_for_ever(monkeypatch):
-    monkeypatch.setattr(room, "text_of", lambda file: "cpu 0 0 0 0 0 0 0 0\ncpu0 0 0 0 0 0 0 0 0")
-    monkeypatch.setattr(room, "_WATCHED_S", 0.01)
-    assert await room.has_processor()
+    monkeypatch.setattr(
+        spare_cpu, "read_text_or_empty", lambda file: "cpu 0 0 0 0 0 0 0 0\ncpu0 0 0 0 0 0 0 0 0"
+    )
+    monkeypatch.setattr(spare_cpu, "_SAMPLE_INTERVAL_S", 0.01)
+    assert await spare_cpu.cpu_is_available()
 
 
 def test_a_container_at_its_quota_has_no_processor_to_spare_on_an_idle_machine():
-    before = Sample(0.0, 0.0, 0.0)
-    assert spare_between(before, Sample(1.0, 30.0, 1.9), 2.0) == pytest.approx(0.1)
-    assert spare_between(before, Sample(1.0, 0.2, 0.1), float("inf")) == pytest.approx(0.2)
+    before = CpuSample(0.0, 0.0, 0.0)
+    assert spare_between(before, CpuSample(1.0, 30.0, 1.9), 2.0) == pytest.approx(0.1)
+    assert spare_between(before, CpuSample(1.0, 0.2, 0.1), float("inf")) == pytest.approx(0.2)

@@ -9,12 +9,12 @@ from functools import cache as once
 
 import pytest
 
-from node.features.optimizing.offers import NodeOffer
-from node.features.optimizing.outline import Outline
-from node.features.optimizing.patches import patched
-from node.features.optimizing.rules import cache, order
-from node.features.optimizing.rules._graph import Graph
-from node.features.optimizing.suggestion import AddStep, DropEdge
+from node.features.optimizer.node_offers import NodeOffer
+from node.features.optimizer.outline import WorkflowOutline
+from node.features.optimizer.patches import apply_edits
+from node.features.optimizer.rules import cache, order
+from node.features.optimizer.rules._graph import DependencyGraph
+from node.features.optimizer.suggestion import AddStep, DropEdge
 from tests.features.optimizing.rig import History, flow, step
 from tests.features.optimizing.shapes_rig import formula, get, runs, stored
 from tests.seeds import fresh_seed, some
@@ -100,7 +100,7 @@ async def test_after_the_patch_both_requests_are_under_way_at_once():
     async with runs() as cluster:
         await cluster.result(flow(A, B), INPUTS[0])
         assert cluster.shop.most_at_once == 1
-        await cluster.result(patched(flow(A, B), found.edits), INPUTS[0])
+        await cluster.result(apply_edits(flow(A, B), found.edits), INPUTS[0])
         assert cluster.shop.most_at_once == 2
 
 
@@ -181,13 +181,13 @@ async def test_patches_of_order_and_cache_keep_the_results_of_workflows_that_are
     async with runs() as cluster:
         while count < (600 if os.environ.get("THAIYYAL_SOAK") else 10):
             payload = drawn(rng)
-            graph = Graph(Outline(payload), {})
-            patches = [order._edits(graph, lanes) for lanes in order._rows(graph)]
-            reads = [each for each in graph.steps.values() if cache._may_be_kept(graph, each)]
+            graph = DependencyGraph(WorkflowOutline(payload), {})
+            patches = [order._edits(graph, lanes) for lanes in order._find_chains(graph)]
+            reads = [each for each in graph.steps.values() if cache._is_cacheable(graph, each)]
             patches += [cache._edits(f"w{count}", graph, each) for each in reads[-1:]]
             for edits in filter(None, patches):
                 count += 1
-                after = patched(payload, edits)
+                after = apply_edits(payload, edits)
                 for inputs in INPUTS:
                     was, now = await cluster.result(payload, inputs), await cluster.result(after, inputs)
                     assert was == now or was[0] == now[0] == "failed", (inputs, json.loads(payload), edits)

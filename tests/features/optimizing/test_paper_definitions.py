@@ -9,9 +9,9 @@ import statistics
 
 import pytest
 
-from node.features.optimizing.paper import comparing, stations
-from node.features.optimizing.paper import flow as paper_flow
-from node.features.optimizing.paper.outcome import Node
+from node.features.optimizer.simulation import comparison, workers
+from node.features.optimizer.simulation import simulator as paper_flow
+from node.features.optimizer.simulation.messages import SimulationMember
 from tests.features.optimizing.paper_rig import (
     WAY_S,
     add_loop,
@@ -115,12 +115,14 @@ PAIRS = {
 
 @pytest.mark.parametrize("name", some(list(PAIRS), 2))
 async def test_the_steps_run_on_paper_that_the_engine_runs(name, monkeypatch):
-    monkeypatch.setattr(stations, "WAY_S_MAX", math.inf)  # however busy this machine is
-    monkeypatch.setattr(comparing, "OFF_MAX", math.inf)
+    monkeypatch.setattr(workers, "ROUND_TRIP_S_MAX", math.inf)  # however busy this machine is
+    monkeypatch.setattr(comparison, "BASELINE_ERROR_MAX", math.inf)
     inputs = [{"n": 2 * (at % 2)} for at in range(20)]
     async with level2() as engine:
         before, after = [await really_run(engine, payload, inputs) for payload in PAIRS[name]]
-    with on_paper(before, PAIRS[name][0], since=0, until=2**32, nodes=[Node("w1", 100)]) as what_if:
+    with on_paper(
+        before, PAIRS[name][0], since=0, until=2**32, nodes=[SimulationMember("w1", 100)]
+    ) as what_if:
         outcome = what_if(definition=PAIRS[name][1])
     assert outcome.prediction is not None, outcome.text
     assert (outcome.replayed.attempts, outcome.replayed.failed) == (
@@ -228,7 +230,7 @@ def test_a_hedge_cuts_the_tail_where_there_is_a_second_worker():
         ran_s = 5.0 if at % 40 == 39 else 0.1
         history.add(("a", ran_s, awaited(ran_s)))
     hedged = flow(step("a", policy={"hedge": True}))
-    with on_paper(history, flow(step("a")), nodes=[Node("n1", 2)]) as what_if:
+    with on_paper(history, flow(step("a")), nodes=[SimulationMember("n1", 2)]) as what_if:
         assert what_if(definition=hedged).prediction.p99_s.likely == pytest.approx(5, abs=0.01)
         assert what_if(definition=hedged, workers=2).prediction.p99_s.likely == pytest.approx(0.2, abs=0.01)
 
@@ -237,7 +239,7 @@ def test_limits_of_steps_and_of_the_workflow_make_others_wait_or_fail():
     history = History()
     for at in range(40):
         history.add(("a", 1.0, awaited(1.0)), at=at // 10 * 60)
-    with on_paper(history, flow(step("a")), nodes=[Node("n1", 2)]) as what_if:
+    with on_paper(history, flow(step("a")), nodes=[SimulationMember("n1", 2)]) as what_if:
         for policy, p95_s in (({"concurrency": {"max": 2}}, 5), ({"rate": {"per_second": 1, "burst": 2}}, 9)):
             assert likely(what_if(definition=flow(step("a", policy=policy)))) == pytest.approx(
                 p95_s, abs=0.02
@@ -338,7 +340,7 @@ def test_a_loop_that_is_summed_up_goes_by_the_slots_and_cannot_be_changed():
         columns = held(400.0, 2 * WAY_S, items=80_000, waited_s=100.0)
         history.add(("each", 0.0, columns), at=at * 3600)
         history.rows.steps[-1].waited_s = 0.0  # it stood for the time of its items
-    with on_paper(history, loop(8, task("call")), nodes=[Node("n1", 4)]) as what_if:
+    with on_paper(history, loop(8, task("call")), nodes=[SimulationMember("n1", 4)]) as what_if:
         assert what_if().never_ran == ()
         assert [likely(what_if(slots=slots)) for slots in (2, 8, 16)] == pytest.approx(
             [200, 50, 50], rel=0.03
@@ -347,8 +349,8 @@ def test_a_loop_that_is_summed_up_goes_by_the_slots_and_cannot_be_changed():
 
 
 def test_a_change_that_makes_attempts_without_end_is_given_up(monkeypatch):
-    monkeypatch.setattr(comparing, "replayed_attempts_max", 100)
-    monkeypatch.setattr(comparing, "attempts_beside_max", 100)
+    monkeypatch.setattr(comparison, "replayed_attempts_max", 100)
+    monkeypatch.setattr(comparison, "attempts_beside_max", 100)
     with on_paper(calls(a=1.0), flow(step("a"))) as what_if:
         outcome = what_if(definition=flow(step("a", policy={"timeout_s": 0.1, **tries(10**6)})))
     assert (outcome.verdict, outcome.text) == ("unknown", transcribed())

@@ -11,11 +11,11 @@ import statistics
 import pytest
 
 from node.coordinator.compiler import language_compiler
-from node.features.analytics.making.rows import add_rows
-from node.features.analytics.making.timeline import Layout
-from node.features.analytics.schema import Rows
-from node.features.optimizing.paper.outcome import Node
-from node.features.optimizing.patches import patched, set_field
+from node.features.analytics.row_builders.rows import add_rows
+from node.features.analytics.row_builders.timeline import PlanLookup
+from node.features.analytics.schema import RowBatch
+from node.features.optimizer.patches import apply_edits, set_field
+from node.features.optimizer.simulation.messages import SimulationMember
 from tests.features.optimizing.drawn import drawn, run
 from tests.features.optimizing.paper_rig import on_paper
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(3000 if IS_SOAK else 300)
 
 
 def rows_of(payload):
-    rows, layout = Rows(), Layout(language_compiler()(payload).control)
+    rows, layout = RowBatch(), PlanLookup(language_compiler()(payload).control)
     for number, ran in enumerate(run(payload, range(40)), 1):
         add_rows(rows, ran.execution, layout).number = number
     for row in (*rows.executions, *rows.steps, *rows.waits):
@@ -50,8 +50,10 @@ def edits_of(payload, chance):
 @pytest.mark.parametrize("seed", range(40) if IS_SOAK else (1,))
 def test_a_replay_gives_the_times_and_failures_that_really_running_the_changed_definition_gives(seed):
     payload = drawn(seed)
-    changed = patched(payload, list(edits_of(payload, random.Random(seed))))
-    with on_paper(rows_of(payload), payload, since=0, until=2**32, nodes=[Node("n1", 8)]) as what_if:
+    changed = apply_edits(payload, list(edits_of(payload, random.Random(seed))))
+    with on_paper(
+        rows_of(payload), payload, since=0, until=2**32, nodes=[SimulationMember("n1", 8)]
+    ) as what_if:
         outcome = what_if(definition=changed, beyond=10)
     assert outcome.prediction is not None, outcome.text
     assert outcome.replayed.failed == outcome.recorded.failed

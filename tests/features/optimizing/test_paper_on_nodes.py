@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from node.features.rules.background import REMEMBER_S
+from node.features.access.policies.background import CACHE_TTL_S
 from tests.cluster_process import running_cluster
 from tests.features.analytics.hands import wait_fresh
 from tests.transcripts import transcribed
@@ -47,6 +47,6 @@ def test_the_work_of_another_tenant_is_replayed_and_not_told_and_a_hidden_workfl
                     '@id("no") forbid (principal, action == Action::"executions:read", resource == Workflow::"order");'
                 )
                 # A voter applies new rules at once. A worker caches the old ones for up to REMEMBER_S.
-                time.sleep(0 if asked is voter else REMEMBER_S)
+                time.sleep(0 if asked is voter else CACHE_TTL_S)
                 with pytest.raises(ApiError, check=transcribed()):
                     acme.optimizing.what_if("order", slots=2)

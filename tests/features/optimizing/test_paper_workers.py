@@ -11,11 +11,12 @@ import pytest
 
 from node.errors import RequestInvalid
 from node.features.analytics.schema import WaitRow
-from node.features.optimizing.paper import beside
-from node.features.optimizing.paper.arrivals import at_rate
-from node.features.optimizing.paper.outcome import Change, Node
-from node.features.optimizing.paper.runners import Runners
-from node.offer import Offer
+from node.features.optimizer.simulation import background_work
+from node.features.optimizer.simulation.arrivals import scale_arrivals
+from node.features.optimizer.simulation.messages import SimulationMember, WhatIfScenario
+from node.features.optimizer.simulation.runners import SimulatedRunnerPool
+from node.language.messages import ResourceSize
+from node.resource_offer import ResourceOffer
 from tests.features.optimizing.paper_rig import (
     WAY_S,
     at_random,
@@ -30,7 +31,6 @@ from tests.features.optimizing.paper_rig import (
 )
 from tests.features.optimizing.rig import SINCE, History, flow, step
 from tests.transcripts import transcribed
-from workflow.messages import Size
 
 WORK = flow(task("work"))
 
@@ -53,7 +53,7 @@ def likely(outcome):
 @pytest.mark.parametrize("had", [2, 8])
 def test_each_number_of_slots_is_predicted_from_the_recording_of_another(had):
     jobs = jobs_of(500, 17)
-    with on_paper(queued(jobs, {"n1": had}), WORK, nodes=[Node("n1", had)]) as what_if:
+    with on_paper(queued(jobs, {"n1": had}), WORK, nodes=[SimulationMember("n1", had)]) as what_if:
         for slots in (2, 4, 8):
             outcome, real_s = what_if(slots=slots), p95_on(jobs, slots)
             assert likely(outcome) == pytest.approx(real_s, rel=0.1)
@@ -73,13 +73,17 @@ def test_further_workers_have_the_slots_that_the_recorded_ones_were_seen_full_wi
 
 
 def test_slots_are_those_of_then_although_the_node_has_others_by_now_and_one_has_joined_since():
-    nodes = [Node("n1", 16), Node("later", 16, joined_at=SINCE + 3600), Node("down", 4, takes_work=False)]
+    nodes = [
+        SimulationMember("n1", 16),
+        SimulationMember("later", 16, joined_at=SINCE + 3600),
+        SimulationMember("down", 4, takes_work=False),
+    ]
     with on_paper(queued(bursts(100, 20, 5.0), {"n1": 2}), WORK, nodes=nodes) as what_if:
         assert (what_if().verdict, what_if().workers, what_if().slots) == ("answered", 1, 2)
 
 
 def test_a_worker_that_had_nothing_to_do_counts_and_one_that_was_away_while_others_waited_does_not():
-    nodes = [Node("n1", 2), Node("n2", 2)]
+    nodes = [SimulationMember("n1", 2), SimulationMember("n2", 2)]
     with on_paper(queued(bursts(40, 1, 1.0), {"n1": 2}), WORK, nodes=nodes) as what_if:
         assert what_if().workers == 2
     with on_paper(queued(bursts(40, 20, 5.0), {"n1": 2}), WORK, nodes=nodes) as what_if:
@@ -161,7 +165,7 @@ def test_steps_that_await_need_no_slot():
     history = History()
     for at, ran_s in bursts(60, 30, 20.0):
         history.add(("call", ran_s, awaited(ran_s)), at=at)
-    with on_paper(history, flow(task("call", "read")), nodes=[Node("n1", 8)]) as what_if:
+    with on_paper(history, flow(task("call", "read")), nodes=[SimulationMember("n1", 8)]) as what_if:
         assert likely(what_if(slots=1)) < 0.25 * 30 / 4
 
 
@@ -170,21 +174,23 @@ def test_steps_with_resources_go_by_what_nodes_offer_and_not_by_slots():
     for (at, ran_s), (queued_s, _) in zip(jobs, served(jobs, {"n1": 2}), strict=True):
         history.add(("work", ran_s, held(ran_s, queued_s, occupied={"cpu": 2.0})), at=at)
     payload = flow(task("work", resources={"cpu": 2}))
-    for nodes in ([Node("n1", 1, offer=Offer(Size(4000, 2**33)))], []):
+    for nodes in ([SimulationMember("n1", 1, offer=ResourceOffer(ResourceSize(4000, 2**33)))], []):
         with on_paper(history, payload, nodes=nodes) as what_if:
             assert [round(likely(what_if(**change))) for change in ({"slots": 8}, {"workers": 2})] == [4, 2]
             assert what_if(definition=flow(task("work", resources={"cpu": 6}))).text == transcribed("work")
 
 
 def test_a_queue_that_no_worker_takes_gets_no_answer():
-    with on_paper(queued(jobs_of(30, 1), {"n1": 2}), WORK, nodes=[Node("n1", 2, ("default",))]) as what_if:
+    with on_paper(
+        queued(jobs_of(30, 1), {"n1": 2}), WORK, nodes=[SimulationMember("n1", 2, ("default",))]
+    ) as what_if:
         outcome = what_if(definition=flow(task("work", queue="gpu")))
     assert (outcome.verdict, outcome.prediction) == ("unknown", None)
     assert outcome.text == transcribed("work")
 
 
 def test_a_higher_rate_is_as_twice_the_arrivals_and_one_that_is_too_high_is_said_not_to_be_kept_up_with():
-    with on_paper(queued(jobs_of(800, 7), {"n1": 2}), WORK, nodes=[Node("n1", 2)]) as what_if:
+    with on_paper(queued(jobs_of(800, 7), {"n1": 2}), WORK, nodes=[SimulationMember("n1", 2)]) as what_if:
         twice, too_high = what_if(rate=2), what_if(rate=4)
     real_s = p95_on([(at / 2, ran_s) for at, ran_s in jobs_of(800, 7)], 2)
     assert twice.prediction.p95_s.low <= real_s <= twice.prediction.p95_s.high
@@ -193,11 +199,11 @@ def test_a_higher_rate_is_as_twice_the_arrivals_and_one_that_is_too_high_is_said
 
 
 def test_more_arrivals_keep_bursts_in_their_moments_and_even_ones_even():
-    doubled = at_rate([float(at // 50 * 3600) for at in range(200)], 2)
+    doubled = scale_arrivals([float(at // 50 * 3600) for at in range(200)], 2)
     assert (len(doubled), {at for at, _ in doubled}) == (400, {0.0, 3600.0, 7200.0, 10800.0})
-    even = [at for at, _ in at_rate([float(at) for at in range(96)], 2)]
+    even = [at for at, _ in scale_arrivals([float(at) for at in range(96)], 2)]
     assert {later - at for at, later in pairwise(even)} == {0.5}
-    assert [len(at_rate(at_random(1000, 1), rate)) for rate in (0.1, 1, 2.5)] == [100, 1000, 2500]
+    assert [len(scale_arrivals(at_random(1000, 1), rate)) for rate in (0.1, 1, 2.5)] == [100, 1000, 2500]
 
 
 def test_of_too_many_executions_the_last_are_replayed_and_that_is_said():
@@ -215,7 +221,7 @@ def test_of_too_much_other_work_that_counts_which_was_near_and_then_fewer_execut
     jobs = [(at * 1.0, 0.1) for at in range(1200)]
     history = queued(jobs, {"n1": 1}, workflows=["other" if at % 20 else "order" for at in range(1200)])
     for most, least, executions in ((1000, 60, 60), (500, 20, 50)):
-        monkeypatch.setattr(beside, "attempts_beside_max", most)
+        monkeypatch.setattr(background_work, "attempts_beside_max", most)
         with on_paper(history, WORK) as what_if:
             assert least <= what_if().executions <= executions
             assert what_if().verdict == "answered"
@@ -236,7 +242,7 @@ def test_few_executions_get_no_answer_and_cancelled_ones_other_versions_and_tria
 @pytest.mark.parametrize("change", [{"workers": 0}, {"slots": 10**6}, {"rate": 0.0}, {"rate": float("nan")}])
 def test_numbers_out_of_range_are_refused_with_their_limit(change):
     with pytest.raises(RequestInvalid, check=transcribed()):
-        Change(**change).check()
+        WhatIfScenario(**change).check()
 
 
 def test_the_recorded_p95_is_that_of_the_tables():
@@ -247,7 +253,7 @@ def test_the_recorded_p95_is_that_of_the_tables():
 
 def test_a_task_waits_behind_a_slow_one_beside_an_idle_runner_until_the_pool_sees_that():
     alarms, begun = [], []
-    runners = Runners(2, begun.append, lambda *alarm: alarms.append(alarm))
+    runners = SimulatedRunnerPool(2, begun.append, lambda *alarm: alarms.append(alarm))
     slow, quick, third = (SimpleNamespace(cost_s=cost_s, is_over=False, runner=None) for cost_s in (1, 2, 3))
     for work in (slow, quick, third):
         runners.add(work, 0.001)

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from cli import exits
-from cli.optimizing.patch_files import patch_for
+from cli.common import exits
+from cli.optimizer.patch_files import patch_for
+from node.language.loading.source import decode_text, read_source
+from node.language.versions.layout import as_json, parse_tree
+from node.language.versions.yaml_editor import edit_yaml_to_match
 from tests.transcripts import Transcribed, transcribed
-from workflow.source import decode_text, read_source
-from workflow.versions.layout import as_json, tree_of
-from workflow.versions.yaml_editing import yaml_like
 
 YAML = """\
 # what a shop does
@@ -38,7 +38,7 @@ JSON = json.dumps(BEFORE, indent=4, ensure_ascii=False)
 
 
 def tree(value: Any) -> Any:
-    return tree_of(json.dumps(value))
+    return parse_tree(json.dumps(value))
 
 
 def after() -> Any:
@@ -137,4 +137,4 @@ def test_a_file_that_the_change_does_not_fit_is_refused_with_the_reason(
     ],
 )
 def test_yaml_keeps_its_comments_and_its_style_and_an_alias_its_meaning(model: str, wanted: str) -> None:
-    assert yaml_like(tree_of(read_source(wanted, "yaml").json), model) == wanted
+    assert edit_yaml_to_match(parse_tree(read_source(wanted, "yaml").json), model) == wanted

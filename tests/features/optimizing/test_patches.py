@@ -9,18 +9,18 @@ import pytest
 
 from node.coordinator.compiler import language_compiler
 from node.errors import Unavailable
-from node.features.optimizing import rules
-from node.features.optimizing.finding import findings
-from node.features.optimizing.inquiries import FindSuggestions
-from node.features.optimizing.outline import Outline
-from node.features.optimizing.patches import PatchInvalid, patched, set_field
-from node.features.optimizing.rules.rule import quoted
-from node.features.optimizing.suggestion import AddEdge, AddStep, DropEdge, DropStep, Promise
+from node.features.optimizer import rules
+from node.features.optimizer.analytics_queries import FindSuggestions
+from node.features.optimizer.outline import WorkflowOutline
+from node.features.optimizer.patches import PatchInvalid, apply_edits, set_field
+from node.features.optimizer.rule_runner import run_rule
+from node.features.optimizer.rules.rule import sql_literal
+from node.features.optimizer.suggestion import AddEdge, AddStep, DropEdge, DropStep, PredictedImprovement
+from node.language.packages.descriptions import PackageDescription, StepTypeDescription
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.steps.registry import LEVEL1
 from tests.features.optimizing.rig import SINCE, UNTIL, History, flow, step
 from tests.transcripts import transcribed
-from workflow.node_labels import stand_in
-from workflow.packages.described import Package, StepDescribed
-from workflow.steps.registry import LEVEL1
 
 DRAWN = """{
 \t"nodes": [
@@ -34,26 +34,26 @@ DRAWN = """{
 
 
 def test_what_an_edit_does_not_touch_keeps_its_characters():
-    assert patched(DRAWN, []) == DRAWN
-    assert patched(DRAWN, [set_field("größe", "policy.timeout_s", 4.0)]) == DRAWN.replace(b"30.0", b"4")
-    without = patched(DRAWN, [set_field("größe", "policy.timeout_s", None)])
+    assert apply_edits(DRAWN, []) == DRAWN
+    assert apply_edits(DRAWN, [set_field("größe", "policy.timeout_s", 4.0)]) == DRAWN.replace(b"30.0", b"4")
+    without = apply_edits(DRAWN, [set_field("größe", "policy.timeout_s", None)])
     assert without == DRAWN.replace(b', "policy": {"timeout_s": 30.0}', b"")
 
 
 def test_a_step_is_put_between_two_and_drawn_beside_its_neighbour():
     added = AddStep(json.dumps(step("m", "expression", expression="input")), "n")
     edits = [added, DropEdge("n", "größe"), AddEdge("n", "m"), AddEdge("m", "größe", "error")]
-    found = json.loads(patched(DRAWN, edits))
+    found = json.loads(apply_edits(DRAWN, edits))
     assert found["nodes"][1]["position"] == {"x": 1.5, "y": 190}
     assert found["edges"][1] == {"id": "m-größe", "source": "m", "target": "größe", "sourceHandle": "error"}
-    assert json.loads(patched(DRAWN, [*edits, DropStep("m")])) == {**json.loads(DRAWN), "edges": []}
+    assert json.loads(apply_edits(DRAWN, [*edits, DropStep("m")])) == {**json.loads(DRAWN), "edges": []}
 
 
 def test_level_1_is_edited_in_the_letter_case_that_it_has():
     payload = (
         b'{"Nodes":[{"ID":"a","type":"http","Policy":{"priority":1},"data":{"url":"https://a.example"}}]}'
     )
-    after = Outline(patched(payload, [set_field("a", "policy.timeout_s", 2)])).steps["a"].policy
+    after = WorkflowOutline(apply_edits(payload, [set_field("a", "policy.timeout_s", 2)])).steps["a"].policy
     assert (after.priority, after.timeout_s) == (1, 2)
 
 
@@ -70,12 +70,17 @@ def test_level_1_is_edited_in_the_letter_case_that_it_has():
 )
 def test_an_edit_that_does_not_fit_is_refused(payload, edit):
     with pytest.raises(PatchInvalid):
-        patched(payload, [edit])
+        apply_edits(payload, [edit])
 
 
 def test_the_stored_plan_tells_the_effects_of_python_steps_and_of_those_of_packages():
-    registry = {**LEVEL1, **{effect: stand_in(effect, effect) for effect in ("pure", "read", "write")}}
-    package = Package(name="db", version="1.0", steps={"db.get": StepDescribed(effect="read")})
+    registry = {
+        **LEVEL1,
+        **{effect: placeholder_step_type(effect, effect) for effect in ("pure", "read", "write")},
+    }
+    package = PackageDescription(
+        name="db", version="1.0", steps={"db.get": StepTypeDescription(effect="read")}
+    )
     payload = flow(
         step("a", "pure"),
         step("b", "task", step="read"),
@@ -84,12 +89,12 @@ def test_the_stored_plan_tells_the_effects_of_python_steps_and_of_those_of_packa
         step("e", "db.get"),
     )
     stored = language_compiler(registry)(payload, {package.pin: package})
-    outline = Outline(stored.payload, stored.control)
+    outline = WorkflowOutline(stored.payload, stored.control)
     assert [each.effect for each in outline.steps.values()] == ["pure", "read", "read", "write", "read"]
-    assert outline.steps["b"].together == ("a", "b")
-    hedged = outline.other(patched(stored.payload, [set_field("e", "policy.hedge", True)]))
+    assert outline.steps["b"].task_steps == ("a", "b")
+    hedged = outline.with_payload(apply_edits(stored.payload, [set_field("e", "policy.hedge", True)]))
     assert hedged.plan.definition.packages == ("db==1.0",)
-    assert Outline(payload).steps["b"].effect == "write"
+    assert WorkflowOutline(payload).steps["b"].effect == "write"
 
 
 @pytest.fixture(scope="module")
@@ -109,8 +114,10 @@ def rule(monkeypatch):
 
 
 def suggestion(look, key, path, value):
-    evidence = look.ask("SELECT 1.5 AS one, ['a'] AS list").evidence("", 1)
-    return look.found(key, "", [set_field("a", path, value)], Promise("calls", "", 2, 1, 1, 1, ""), evidence)
+    evidence = look.query("SELECT 1.5 AS one, ['a'] AS list").evidence("", 1)
+    return look.make_finding(
+        key, "", [set_field("a", path, value)], PredictedImprovement("calls", "", 2, 1, 1, 1, ""), evidence
+    )
 
 
 def test_a_patch_that_is_refused_is_a_fault_and_what_was_found_before_a_rule_raised_counts(rule, history):
@@ -134,10 +141,10 @@ def test_a_rule_whose_time_is_over_gives_what_it_has(rule, history):
     rule(lambda look: (suggestion(look, str(number), "policy.hedge", True) for number in count()))
     asked = FindSuggestions("order", 1, flow(step("a")), "own", SINCE, UNTIL)
     with history.tables() as tables:
-        found = findings(tables, asked, clock=count().__next__)
+        found = run_rule(tables, asked, clock=count().__next__)
         hostile = ["", "it's", "a\0b\x1b[2J\n", "\\'; --", "\u202e"]
-        assert [tables.rows(f"SELECT {quoted(each)}")[0][0] for each in hostile] == hostile
-    assert all(quoted(each).isprintable() for each in hostile)
+        assert [tables.rows(f"SELECT {sql_literal(each)}")[0][0] for each in hostile] == hostile
+    assert all(sql_literal(each).isprintable() for each in hostile)
     assert (len(found.found), found.faults, found.is_cut) == (2, (), True)
 
 
@@ -145,7 +152,7 @@ def test_of_very_many_attempts_the_newest_are_looked_at(rule, monkeypatch):
     history, seen = History(), []
     for _ in range(10):
         history.add(("a", 1.0), ("b", 1.0))
-    monkeypatch.setattr("node.features.optimizing.finding.attempts_looked_at_max", 7)
+    monkeypatch.setattr("node.features.optimizer.rule_runner.attempts_looked_at_max", 7)
     rule(lambda look: seen.append(look.count()) or ())
     assert history.found("own", flow(step("a"))) == []
     assert seen == [4]

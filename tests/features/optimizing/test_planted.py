@@ -14,7 +14,7 @@ from cli.main import _run
 from tests.cluster_process import Cluster
 from tests.features.analytics.hands import wait_fresh
 from tests.features.optimizing.planted import FAULTY, SOUND, STEPS, service
-from thaiyyal.answers import WaitTimeout
+from thaiyyal.models import WaitTimeout
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 

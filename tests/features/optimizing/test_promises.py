@@ -6,16 +6,18 @@ from collections import Counter
 import pytest
 
 from node.features.analytics.schema import WaitRow
-from node.features.optimizing.suggestion import Promise
-from node.features.optimizing.trying.inquiries import CompareVersions, CountTraffic, Stretch
-from node.features.optimizing.trying.promises import compared, verdict
+from node.features.optimizer.experiments.analytics_queries import CanaryPeriod, CompareVersions, CountTraffic
+from node.features.optimizer.experiments.evaluation import compare_samples, evaluate_prediction
+from node.features.optimizer.suggestion import PredictedImprovement
 from tests.features.optimizing.rig import SINCE, UNTIL, History
 
-HALVED = Promise("mean_s", "", 1.0, 0.4, 0.6, 1.0, "")
+HALVED = PredictedImprovement("mean_s", "", 1.0, 0.4, 0.6, 1.0, "")
 
 
 def outcome(promise, old, new, kind="timeouts", share=0.25):
-    return verdict(kind, promise, compared(promise.measure, old, new), least=30, share=share).outcome
+    return evaluate_prediction(
+        kind, promise, compare_samples(promise.measure, old, new), least=30, share=share
+    ).outcome
 
 
 def times(rng, count, factor=1.0):
@@ -25,14 +27,14 @@ def times(rng, count, factor=1.0):
 @pytest.mark.parametrize("measure", ["mean_s", "p95_s"])
 @pytest.mark.parametrize(("factor", "wanted"), [(0.5, "kept"), (1.0, "broken"), (1.8, "worse")])
 def test_of_times_that_scatter_nearly_all_are_judged_rightly_and_none_the_other_way(measure, factor, wanted):
-    rng, promise = random.Random(1), Promise(measure, "", 2.0, 0.8, 1.2, 1.0, "")
+    rng, promise = random.Random(1), PredictedImprovement(measure, "", 2.0, 0.8, 1.2, 1.0, "")
     found = Counter(outcome(promise, times(rng, 2400), times(rng, 800, factor)) for _ in range(20))
     assert found[wanted] >= 15
     assert found.keys() <= {wanted, ""}
 
 
 def test_a_rare_gain_is_not_settled_before_the_new_version_could_have_met_it():
-    promise, old = Promise("mean_s", "", 0.32, 0.2, 0.23, 0.004, ""), ([0.2] * 249 + [30.0]) * 24
+    promise, old = PredictedImprovement("mean_s", "", 0.32, 0.2, 0.23, 0.004, ""), ([0.2] * 249 + [30.0]) * 24
     assert outcome(promise, old, [0.2] * 200) == ""
     assert outcome(promise, [0.2] * 600, [0.2] * 200) == ""
     assert outcome(promise, old, ([0.2] * 249 + [4.0]) * 6) == "kept"
@@ -40,7 +42,9 @@ def test_a_rare_gain_is_not_settled_before_the_new_version_could_have_met_it():
 
 def test_a_share_grows_only_while_nothing_speaks_against_it():
     def may_grow(new):
-        return verdict("", HALVED, compared("mean_s", [0.9, 1.1] * 100, new), least=30, share=0.05).may_grow
+        return evaluate_prediction(
+            "", HALVED, compare_samples("mean_s", [0.9, 1.1] * 100, new), least=30, share=0.05
+        ).may_grow
 
     assert [may_grow(new) for new in ([1.0] * 30, [1.0] * 3, [0.5] * 29 + [30.0])] == [True, False, False]
 
@@ -55,7 +59,7 @@ def test_a_promise_is_held_against_the_old_version_as_it_is_in_these_hours():
 
 
 def test_what_promises_no_gain_is_kept_where_it_does_no_harm():
-    promise = Promise("mean_s", "", 1.0, 0.9, 1.2, 1.0, "")
+    promise = PredictedImprovement("mean_s", "", 1.0, 0.9, 1.2, 1.0, "")
     assert [outcome(promise, [1.0] * 90, [each] * 30) for each in (1.1, 1.5)] == ["kept", "worse"]
 
 
@@ -64,7 +68,7 @@ def test_a_slow_night_in_the_first_step_is_not_held_against_the_old_version():
     for began, took_s, new in ((0, 10.0, 20), (5000, 1.0, 200)):
         for place in range(400):
             history.add(("a", took_s), at=began + place + 1, version=1 + (place < new), label="live")
-    stretches = [Stretch(SINCE, SINCE + 5000, 0.05), Stretch(SINCE + 5000, UNTIL, 0.5)]
+    stretches = [CanaryPeriod(SINCE, SINCE + 5000, 0.05), CanaryPeriod(SINCE + 5000, UNTIL, 0.5)]
     with history.tables() as tables:
         [found] = CompareVersions("order", 1, 2, stretches, [("mean_s", "")]).answer(tables)
     assert found.low < 0 < found.high
@@ -91,7 +95,7 @@ def test_times_leave_out_waiting_for_a_person_also_in_a_sub_workflow():
     wait(grandchild, "d", "breakpoint", 900.0)
     measures = [("p50_s", ""), ("mean_s", "a"), ("p95_s", "b")]
     with history.tables() as tables:
-        found = CompareVersions("order", 1, 2, [Stretch(SINCE, UNTIL, 0.5)], measures).answer(tables)
+        found = CompareVersions("order", 1, 2, [CanaryPeriod(SINCE, UNTIL, 0.5)], measures).answer(tables)
     assert [(each.old, each.new) for each in found] == [(7, 5), (1, 1), (6, 4)]
 
 
@@ -119,6 +123,6 @@ def test_each_measure_is_of_the_executions_that_live_has_started():
         ("failed", "a"): (0, 1),
     }
     with history.tables() as tables:
-        found = CompareVersions("order", 1, 2, [Stretch(SINCE, UNTIL, 0.5)], list(wanted)).answer(tables)
+        found = CompareVersions("order", 1, 2, [CanaryPeriod(SINCE, UNTIL, 0.5)], list(wanted)).answer(tables)
         assert CountTraffic("order", 2, SINCE).answer(tables).executions == 3
     assert dict(zip(wanted, [(each.old, each.new) for each in found], strict=True)) == wanted

@@ -3,10 +3,10 @@
 import json
 import random
 
-from node.coordinator.run.failures import retry_delay_s
+from node.coordinator.run.retries.failures import retry_delay_s
+from node.language.policies.policy import parse_policy
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.transcripts import transcribed
-from workflow.policy import parse_policy
 
 
 def played(retry, fault, count=300, *, gap_s=10.0, seed=1, **more):

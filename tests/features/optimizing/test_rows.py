@@ -5,12 +5,19 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.workflows import Registering
-from node.coordinator.state.levels import OPTIMIZING_LEVEL
-from node.coordinator.state.releases import Terms
-from node.features.optimizing import rows
-from node.features.optimizing.rows import Result, Seen, Trying
-from node.features.optimizing.state import BOOKS, Decline, EndRound, NoteLook, Try, book_of
+from node.coordinator.run.commands.workflows import RegistrationDetails
+from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
+from node.coordinator.state.resources.releases import ReleaseTerms
+from node.features.optimizer import rows
+from node.features.optimizer.rows import AnalysisSummary, Experiment, SuggestionResult
+from node.features.optimizer.state import (
+    SUGGESTIONS,
+    EndExperimentRound,
+    RecordAnalysis,
+    RecordDecline,
+    StartExperiment,
+    suggestions_row,
+)
 from node.tenants import key_of
 from tests.features.optimizing.trying_rig import found
 from tests.transcripts import transcribed
@@ -29,14 +36,14 @@ def m():
 
 
 def register(m, key, place=0):
-    m.do(c.RegisterWorkflow(key, PLANS[place].hash, "", "", how=Registering(PLANS[place].hash)))
+    m.do(c.RegisterWorkflow(key, PLANS[place].hash, "", "", how=RegistrationDetails(PLANS[place].hash)))
 
 
 def look(m, *suggestions, key="w", unseen=(), after=1.0):
     """{number: step}"""
-    seen = Seen(m.state.workflows[key].current.version)
-    m.do(NoteLook(key, seen, list(suggestions), list(unseen)), after=after)
-    return {each.number: each.found.steps[0] for each in book_of(m.state, key).suggestions}
+    seen = AnalysisSummary(m.state.workflows[key].current.version)
+    m.do(RecordAnalysis(key, seen, list(suggestions), list(unseen)), after=after)
+    return {each.number: each.found.steps[0] for each in suggestions_row(m.state, key).suggestions}
 
 
 def many(count, name="s", **more):
@@ -46,7 +53,7 @@ def many(count, name="s", **more):
 def test_a_number_stays_with_its_change_and_is_never_given_to_another(m):
     assert look(m, found("a"), found("b")) == {1: "a", 2: "b"}
     assert look(m, found("c"), found("b", weight=99)) == {2: "b", 3: "c"}
-    assert book_of(m.state, "w").suggestion(2).found.evidence.weight == 99
+    assert suggestions_row(m.state, "w").suggestion(2).found.evidence.weight == 99
     assert look(m, found("a"), found("b", value=5), found("c")) == {3: "c", 4: "a", 5: "b"}
     register(m, "w", 1)
     assert look(m, found("a"), replace(found("c"), title="c: from another value")) == {4: "a", 6: "c"}
@@ -59,14 +66,18 @@ def test_what_a_rule_has_found_stays_when_it_does_not_come_to_its_end(m):
 
 def test_one_that_is_tried_is_left_as_it_was_shown(m):
     look(m, found("a"))
-    m.do(Try("w", "", Trying(((1,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)))
+    m.do(
+        StartExperiment(
+            "w", "", Experiment(((1,),), ReleaseTerms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)
+        )
+    )
     assert look(m, found("a", value=9)) == look(m) == {1: "a"}
-    assert book_of(m.state, "w").suggestion(1).found == found("a")
+    assert suggestions_row(m.state, "w").suggestion(1).found == found("a")
 
 
 def test_a_declined_one_comes_back_when_its_evidence_has_doubled_whatever_its_value_or_version(m):
     look(m, found("a", weight=10))
-    [line] = m.do(Decline("w", "k", 1, "ann", "a secret reason"), by=ANN).audited
+    [line] = m.do(RecordDecline("w", "k", 1, "ann", "a secret reason"), by=ANN).audited
     assert b"declineSuggestion" in bytes(repr(line), "utf-8")
     assert "secret" not in repr(line)
     register(m, "w", 1)
@@ -77,20 +88,24 @@ def test_a_declined_one_comes_back_when_its_evidence_has_doubled_whatever_its_va
 def test_a_kind_whose_promises_fail_is_suggested_no_more_until_that_is_long_ago(m):
     for number in range(1, 5):
         assert look(m, found(f"s{number}")) == {number: f"s{number}"}
-        m.do(Try("w", "", Trying(((number,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)))
-        m.do(EndRound("w", 0, (Result(number, rows.BROKEN, ""),), "", "", True))
+        m.do(
+            StartExperiment(
+                "w", "", Experiment(((number,),), ReleaseTerms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)
+            )
+        )
+        m.do(EndExperimentRound("w", 0, (SuggestionResult(number, rows.BROKEN, ""),), "", "", True))
     register(m, key_of("other", "w"))
     assert look(m, found("a"), found("b", kind="retries")) == {5: "b"}
     assert look(m, found("a"), key=key_of("other", "w")) == {1: "a"}
-    assert look(m, found("a"), after=rows.RECORD_S) == {6: "a"}
+    assert look(m, found("a"), after=rows.TRACK_RECORD_S) == {6: "a"}
 
 
 def test_a_workflow_has_at_most_50_and_forgets_outcomes_before_answers(m):
     assert len(look(m, *many(70))) == 50
     for number in range(1, 26):
-        m.do(Decline("w", "", number, "ann", ""))
+        m.do(RecordDecline("w", "", number, "ann", ""))
     assert len(look(m, *many(70))) == 15
-    book = book_of(m.state, "w")
+    book = suggestions_row(m.state, "w")
     assert (len(book.answers), len(book.outcomes), book.entries) == (25, 10, 50)
 
 
@@ -107,18 +122,28 @@ def test_a_tenant_that_fills_the_cluster_loses_its_own(m, monkeypatch, bound, mo
     for key in (*large[:3], small, *large[3:]):
         register(m, key)
         look(m, *many(9), key=key)
-    assert [len(book_of(m.state, key).suggestions) for key in (small, *large)] == [9, 0, 0, 0, 0, 9, 9]
+    assert [len(suggestions_row(m.state, key).suggestions) for key in (small, *large)] == [
+        9,
+        0,
+        0,
+        0,
+        0,
+        9,
+        9,
+    ]
 
 
 def test_nothing_is_tried_where_no_version_is_live(m):
-    m.do(c.RegisterWorkflow("held", PLANS[0].hash, "", "", how=Registering(PLANS[0].hash, hold=True)))
+    m.do(c.RegisterWorkflow("held", PLANS[0].hash, "", "", how=RegistrationDetails(PLANS[0].hash, hold=True)))
     look(m, found("a"), key="held")
-    wish = Try("held", "", Trying(((1,),), Terms((500, 10_000), 1.0, 1), ANN, "", False, 0.0))
+    wish = StartExperiment(
+        "held", "", Experiment(((1,),), ReleaseTerms((500, 10_000), 1.0, 1), ANN, "", False, 0.0)
+    )
     assert m.do(wish).answers[0].message == transcribed()
 
 
 def test_they_go_with_their_workflow(m):
     look(m, found("a"), found("b"))
-    m.do(Decline("w", "", 1, "ann", ""), c.DeleteWorkflow("w"))
-    assert not BOOKS.of(m.state)
-    assert m.do(NoteLook("w", Seen(1), [found("a")], [])).answers[0].code == "not_found"
+    m.do(RecordDecline("w", "", 1, "ann", ""), c.DeleteWorkflow("w"))
+    assert not SUGGESTIONS.of(m.state)
+    assert m.do(RecordAnalysis("w", AnalysisSummary(1), [found("a")], [])).answers[0].code == "not_found"

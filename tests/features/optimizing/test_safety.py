@@ -2,10 +2,10 @@
 
 import pytest
 
-from node.features.optimizing.outline import Outline
-from node.features.optimizing.patches import set_field
-from node.features.optimizing.safety import needs_person
-from node.features.optimizing.suggestion import DropEdge
+from node.features.optimizer.outline import WorkflowOutline
+from node.features.optimizer.patches import set_field
+from node.features.optimizer.safety import manual_review_reason
+from node.features.optimizer.suggestion import DropEdge
 from tests.features.optimizing.rig import flow, step
 from tests.transcripts import transcribed
 
@@ -45,8 +45,8 @@ def limited(**concurrency):
     ],
 )
 def test_auto_may_take_what_cannot_change_a_result(payload, edit):
-    assert needs_person(Outline(payload), [edit]) == ""
-    assert needs_person(Outline(payload), [edit], is_called=True) == transcribed()
+    assert manual_review_reason(WorkflowOutline(payload), [edit]) == ""
+    assert manual_review_reason(WorkflowOutline(payload), [edit], is_called=True) == transcribed()
 
 
 @pytest.mark.parametrize(
@@ -107,6 +107,6 @@ def test_auto_may_take_what_cannot_change_a_result(payload, edit):
     ],
 )
 def test_a_person_decides_whatever_could(payload, edit, why):
-    found = needs_person(Outline(payload), [edit])
+    found = manual_review_reason(WorkflowOutline(payload), [edit])
     assert found
     assert found == why

@@ -6,14 +6,14 @@ import random
 
 import pytest
 
-from node.features.optimizing.offers import NodeOffer
+from node.features.optimizer.node_offers import NodeOffer
+from node.language.messages import ResourceSize
+from node.language.policies.resources import GIB, MIB
 from tests.features.optimizing.rig import History, after, flow, step
 from tests.seeds import some
 from tests.transcripts import transcribed
-from workflow.messages import Size
-from workflow.resources import GIB, MIB
 
-BIG = (NodeOffer({}, 2, size=Size(8000, 16 * GIB)),)
+BIG = (NodeOffer({}, 2, size=ResourceSize(8000, 16 * GIB)),)
 
 
 def sized(cpu=2, memory="4GiB", effect="read", **more):
@@ -83,8 +83,11 @@ def test_who_ran_out_of_memory_in_a_shared_runner_is_never_promised_a_cure_by_le
 
 
 def test_more_than_any_member_has_is_not_asked_for():
-    assert STARVED.found("sizes", sized(), offers=(NodeOffer({}, 2, size=Size(8000, 6 * GIB)),)) == []
-    assert STARVED.found("sizes", sized(), offers=(NodeOffer({}, 2, ("gpu",), Size(8000, 16 * GIB)),)) == []
+    assert STARVED.found("sizes", sized(), offers=(NodeOffer({}, 2, size=ResourceSize(8000, 6 * GIB)),)) == []
+    assert (
+        STARVED.found("sizes", sized(), offers=(NodeOffer({}, 2, ("gpu",), ResourceSize(8000, 16 * GIB)),))
+        == []
+    )
 
 
 def test_attempts_that_are_run_again_with_more_memory_are_spared():

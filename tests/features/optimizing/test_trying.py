@@ -5,10 +5,15 @@ import re
 import pytest
 
 from node.coordinator.run.commands import Pause
-from node.coordinator.run.commands.releases import JudgeRelease
-from node.coordinator.state.budgets import Budget, Terms
+from node.coordinator.run.commands.releases import ApplyCanaryVerdict
+from node.coordinator.state.cost.budgets import Budget, BudgetTerms
 from node.errors import Conflict, NotLeader, Unavailable
-from node.features.optimizing.state import BeginRound, EndRound, Try, Vouch
+from node.features.optimizer.state import (
+    EndExperimentRound,
+    PassExperimentStage,
+    StartExperiment,
+    StartExperimentRound,
+)
 from tests.decisions_rig import ask
 from tests.features.masking import mask_numbers
 from tests.features.optimizing.trying_rig import FAILING, KEY, WRITE, found, order, trying
@@ -90,7 +95,7 @@ async def test_the_judge_alone_does_not_take_a_step(rig):
     rig.tables.failure = Unavailable("no voter")
     await rig.step(a=0.45)
     with pytest.raises(Conflict):
-        await rig.leader.propose(JudgeRelease(KEY, rig.workflow.release.number, 2, "grow"))
+        await rig.leader.propose(ApplyCanaryVerdict(KEY, rig.workflow.release.number, 2, "grow"))
     assert (await rig.calls.suggestions("order"))["trying"]["waits_for"] == transcribed()
     rig.tables.failure, rig.tables.behind_s = None, 600.0
     await rig.step(5, a=0.45)
@@ -144,7 +149,7 @@ async def test_a_new_version_ends_it_at_once_and_the_suggestion_is_looked_at_ane
     assert rig.workflow.running is not None, "a pipeline that sends the same again changes nothing"
     saved = await rig.art.register_workflow(order(7), workflow_id="order", if_version=1)
     assert {x.workflow_version for x in await rig.run(20)} == {saved.version}
-    assert (rig.workflow.release.status, rig.workflow[2].is_turned_back) == ("gave_way", False)
+    assert (rig.workflow.release.status, rig.workflow[2].is_rolled_back) == ("gave_way", False)
     await rig.settle()
     view = await rig.calls.suggestions("order")
     assert (rig.outcomes, view["trying"], view["suggestions"], view["is_stale"]) == (
@@ -216,7 +221,9 @@ async def test_a_rollback_ends_all_that_was_asked_for_and_is_not_held_against_th
 async def test_what_spends_more_is_not_tried_while_a_budget_holds(rig):
     def budget(status):
         until = rig.leader.cluster_clock.now() + DAY
-        rig.leader.state.budgets["default", "order", "day"] = Budget(Terms("5"), 1, 0.0, "", status, until)
+        rig.leader.state.budgets["default", "order", "day"] = Budget(
+            BudgetTerms("5"), 1, 0.0, "", status, until
+        )
 
     await rig.find(found("a", spends_more=True), found("b"))
     budget("used_up")
@@ -294,7 +301,9 @@ async def test_wrong_calls_are_told_what_to_do_and_a_repeated_one_changes_nothin
     assert await refused(rig.calls.decline("order", 1), "conflict") == transcribed()
 
 
-@pytest.mark.parametrize("lost", [Try, BeginRound, Vouch, EndRound])
+@pytest.mark.parametrize(
+    "lost", [StartExperiment, StartExperimentRound, PassExperimentStage, EndExperimentRound]
+)
 async def test_the_next_leader_goes_on_wherever_the_last_one_has_died(rig, monkeypatch, lost):
     propose = rig.leader.propose
 
@@ -306,7 +315,7 @@ async def test_the_next_leader_goes_on_wherever_the_last_one_has_died(rig, monke
 
     monkeypatch.setattr(rig.leader, "propose", dying)
     await rig.try_out(1, steps=[50])  # the node that is asked sends it again
-    assert (rig.workflow.running is None) == (lost is BeginRound)
+    assert (rig.workflow.running is None) == (lost is StartExperimentRound)
     for _ in range(5):
         await rig.lead_anew()
         try:

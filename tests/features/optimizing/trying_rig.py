@@ -7,19 +7,19 @@ import asyncio
 import contextlib
 from collections import Counter
 
-from node.api.tables import HasTables
-from node.features.optimizing.office import Office
-from node.features.optimizing.patches import set_field
-from node.features.optimizing.rows import Seen
-from node.features.optimizing.state import NoteLook, book_of
-from node.features.optimizing.suggestion import Evidence, Found, Promise
-from node.features.releases.background import look
-from node.inquiry import Answered, Freshness
+from node.analytics_query import AnalyticsResult, Freshness
+from node.api.shared.analytics import AnalyticsQueryService
+from node.features.optimizer.manager import OptimizerManager
+from node.features.optimizer.patches import set_field
+from node.features.optimizer.rows import AnalysisSummary
+from node.features.optimizer.state import RecordAnalysis, suggestions_row
+from node.features.optimizer.suggestion import Evidence, PredictedImprovement, RuleFinding
+from node.features.workflows.releases.background import check_releases
+from node.language.messages import Usage
 from node.tenants import key_of
 from tests.decisions_rig import ask, deciding
 from tests.features.optimizing.rig import SINCE, History
 from thaiyyal.client import Start
-from workflow.messages import Usage
 
 KEY = key_of("default", "order")
 TERMS = {"steps": [30, 60], "every_s": 60, "min": 10}
@@ -33,10 +33,10 @@ def order(gives=1):
 
 def found(step="a", field="policy.timeout_s", value=4, *, kind="timeouts", weight=10, share=1.0, **more):
     """It promises that its step takes 0.4 to 0.5 s in the place of 1 s."""
-    promise = Promise("mean_s", step, 1.0, 0.4, 0.5, share, "-0.5 s")
+    promise = PredictedImprovement("mean_s", step, 1.0, 0.4, 0.5, share, "-0.5 s")
     evidence = Evidence("seen", "SELECT 1 AS n", ("n",), "[[1]]", weight)
     edits, more = (set_field(step, field, value),), {"needs_person": ""} | more
-    return Found(
+    return RuleFinding(
         kind, f"{step}:{field}", (step,), f"{step}: {field} -> {value}", edits, promise, evidence, **more
     )
 
@@ -44,21 +44,21 @@ def found(step="a", field="policy.timeout_s", value=4, *, kind="timeouts", weigh
 FAILING = found("a", "data.expression", "inputs.nothing.more * 2")
 
 
-class MadeUpTables(HasTables):
+class MadeUpTables(AnalyticsQueryService):
     """`failure`: raised in the place of an answer. `behind_s`: what they say of their freshness."""
 
     def __init__(self):
         self.history, self.asked = History(), Counter()
         self.failure, self.behind_s, self.clock = None, 0.0, None
 
-    async def ask(self, inquiry, whose):
+    async def run_query(self, inquiry, whose):
         self.asked[type(inquiry).__name__] += 1
         await asyncio.sleep(0)
         if self.failure is not None:
             raise self.failure
         with self.history.tables() as tables:
             tables.now = self.clock.now()
-            return Answered(inquiry.answer(tables), Freshness("n1", tables.now - self.behind_s))
+            return AnalyticsResult(inquiry.answer(tables), Freshness("n1", tables.now - self.behind_s))
 
 
 class Trying:
@@ -68,7 +68,7 @@ class Trying:
         self.node, self.art, self.tables, self.leader = node, art, tables, node.level2.engine
         self.calls, self.has_processor = art.optimizing, True
         tables.clock = self.leader.cluster_clock
-        self.office = Office(self.leader, tables, self._has_room)
+        self.office = OptimizerManager(self.leader, tables, self._has_room)
 
     async def _has_room(self):
         return self.has_processor
@@ -76,11 +76,11 @@ class Trying:
     async def lead_anew(self):
         """With nothing but the state."""
         await self.office.close()
-        self.office = Office(self.leader, self.tables, self._has_room)
+        self.office = OptimizerManager(self.leader, self.tables, self._has_room)
 
     @property
     def book(self):
-        return book_of(self.leader.state, KEY)
+        return suggestions_row(self.leader.state, KEY)
 
     @property
     def workflow(self):
@@ -101,8 +101,8 @@ class Trying:
 
     async def find(self, *suggestions, rate=1.0, executions=1000):
         """As a look does."""
-        seen = Seen(self.workflow.current.version, (1, 1), executions, rate)
-        await self.leader.propose(NoteLook(KEY, seen, list(suggestions), []))
+        seen = AnalysisSummary(self.workflow.current.version, (1, 1), executions, rate)
+        await self.leader.propose(RecordAnalysis(KEY, seen, list(suggestions), []))
 
     async def open(self):
         return {
@@ -128,8 +128,8 @@ class Trying:
 
     async def settle(self):
         for _ in range(2):
-            await look(self.leader)
-            await self.office.see_to(KEY)
+            await check_releases(self.leader)
+            await self.office.advance(KEY)
 
     async def step(self, count=80, *, after_s=61, **seconds):
         """Executions, the time of one step, and what follows from them."""

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from node.errors import Overloaded, RequestInvalid
-from node.features.original.questions import SetNamedClient
+from node.features.executions.original_api.queries import RegisterHttpClient
 from tests.api_server import HOLD, Served, serve
 from tests.embedded_node import Tenant
 from tests.features.executions.test_api import get, post
@@ -187,7 +187,7 @@ async def test_a_client_is_registered_once_and_listed(served: Served) -> None:
         201,
         {"success": True, "message": "HTTP client registered successfully", "uid": "c1"},
     )
-    assert b'"timeout":5' in served.engine.received(SetNamedClient)[0].spec
+    assert b'"timeout":5' in served.engine.received(RegisterHttpClient)[0].spec
     status, answer = await post(served, f"{API}/httpclient/register", client())
     assert (status, answer["error"]) == (
         409,

@@ -5,36 +5,42 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.commands.workflows import Registering
-from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.connections import Connection
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.packages import PACKAGES_LEVEL, KeptPackage, Wheel
+from node.coordinator.run.commands.workflows import RegistrationDetails
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.resources.connections import StoredConnection
+from node.coordinator.state.resources.packages import PACKAGES_LEVEL, StoredPackage, Wheel
+from node.coordinator.state.resources.vault import VaultRow
 from node.coordinator.state.tables import encode
-from node.coordinator.state.vault import VaultRow
-from node.features.packages import state
-from node.features.packages.state import AddPackage, DropVersionsWith, RemovePackage
+from node.features.integrations.packages import state
+from node.features.integrations.packages.state import AddPackage, DropVersionsWith, RemovePackage
+from node.language.packages.descriptions import (
+    ConnectionTypeDescription,
+    PackageDescription,
+    StepTypeDescription,
+)
 from node.values.references import manifest_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, put
-from workflow.packages.described import ConnectionDescribed, Package, StepDescribed
 
 YEAR = 365 * 86_400.0
 
 
-def uploaded(machine: Machine, name: str = "acme", version: str = "1", tenant: str = CLUSTER) -> KeptPackage:
+def uploaded(
+    machine: Machine, name: str = "acme", version: str = "1", tenant: str = CLUSTER
+) -> StoredPackage:
     manifest = manifest_of([b"PK"], tenant)
     machine.do(
         c.PinPayload(2, manifest.head, manifest.chunks[0], 1.0, tenant),
         c.PayloadStored(manifest.reference.hash, 1.0),
     )
     wheel = Wheel("a.whl", "00", 2, manifest.reference.hash.hex(), name, version)
-    return KeptPackage(
-        Package(
+    return StoredPackage(
+        PackageDescription(
             name=name,
             version=version,
-            steps={"acme.do": StepDescribed()},
-            connections={"acme": ConnectionDescribed()},
+            steps={"acme.do": StepTypeDescription()},
+            connections={"acme": ConnectionTypeDescription()},
         ),
         (wheel,),
         "r1",
@@ -43,14 +49,14 @@ def uploaded(machine: Machine, name: str = "acme", version: str = "1", tenant: s
 
 def refusal(machine: Machine, command: c.Command) -> str:
     answer = machine.do(command).answers[-1]
-    return answer.message if isinstance(answer, Refused) else ""
+    return answer.message if isinstance(answer, CommandRefused) else ""
 
 
 def test_a_wheel_stays_until_the_last_package_that_has_it_is_removed():
     machine = Machine()
     rows = [uploaded(machine, version=version) for version in ("1.9", "1.10")]
     machine.do(*[AddPackage(row, "") for row in rows * 2])
-    assert machine.state.packages.shelf.newest("steps")["acme.do"].version == "1.10"
+    assert machine.state.packages.catalog.newest("steps")["acme.do"].version == "1.10"
     for row, left in zip(rows, (1, 0), strict=True):
         machine.do(RemovePackage(row.described.pin), c.DropPayloads(row.payloads), after=YEAR)
         assert len(machine.state.payloads.rows) == left
@@ -91,8 +97,8 @@ def test_it_is_removed_with_its_plans_when_no_workflow_or_execution_needs_it():
 def test_a_connection_holds_the_last_version_that_has_its_type():
     machine = Machine()
     machine.do(*[AddPackage(uploaded(machine, version=version), "") for version in "12"])
-    kept = encode(Connection("acme", "{}", (), (), "s"))
-    machine.state.vault.keep(("shop", "connection", "desk"), VaultRow(kept, 0.0, 0.0))
+    kept = encode(StoredConnection("acme", "{}", (), (), "s"))
+    machine.state.vault.put_unchecked(("shop", "connection", "desk"), VaultRow(kept, 0.0, 0.0))
     assert not refusal(machine, RemovePackage("acme==2"))
     assert refusal(machine, RemovePackage("acme==1")) == transcribed("desk", "shop")
 
@@ -102,7 +108,7 @@ def test_only_old_versions_go_with_a_package_and_rollbacks_pass_over_them():
     machine.state.level = PACKAGES_LEVEL
 
     def register(steps: int, *pins: str, hold: bool = False) -> None:
-        plan, how = replace(chain(steps), packages=pins), Registering(b"%d" % steps, hold=hold)
+        plan, how = replace(chain(steps), packages=pins), RegistrationDetails(b"%d" % steps, hold=hold)
         machine.do(put(plan), c.RegisterWorkflow("order", plan.hash, "", "", how=how))
 
     machine.do(AddPackage(uploaded(machine), ""))
@@ -121,4 +127,4 @@ def test_only_old_versions_go_with_a_package_and_rollbacks_pass_over_them():
     assert not refusal(machine, removal)
     workflow = machine.state.workflows["order"]
     assert [each.version for each in workflow.versions] == [1, 3, 5]
-    assert (workflow.pointers["live"].before, len(machine.state.definitions)) == ((1,), 3)
+    assert (workflow.effective_labels["live"].before, len(machine.state.definitions)) == ((1,), 3)

@@ -15,32 +15,32 @@ import pytest
 from msgspec.structs import replace
 from packaging.pylock import Pylock
 
-from cli.exits import Stop
-from cli.package_index import Index, sha256_of, uv_platform
-from cli.package_wheels import Gathering
-from node.coordinator.state.packages import Wheel
+from cli.common.exits import Stop
+from cli.integrations.package_index import PackageIndex, sha256_of, uv_platform
+from cli.integrations.package_wheels import WheelCollector
+from node.coordinator.state.resources.packages import Wheel
 from node.errors import Conflict, RequestInvalid, StorageFull
-from node.features.packages.adding import for_machines
-from node.features.packages.choosing import NoBuild, choose
-from node.features.packages.folders import Folders
-from node.features.packages.machines import Machine, Machines, own_machine
-from node.features.packages.render import lock_text
-from node.features.packages.unpack import unpack
-from node.features.packages.wheel_files import package_among, read_wheel
+from node.features.integrations.packages.folders import PackageFolders
+from node.features.integrations.packages.installation import wheels_for_machines
+from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
+from node.features.integrations.packages.render import lock_text
+from node.features.integrations.packages.unpack import unpack
+from node.features.integrations.packages.wheel_files import find_package_wheel, read_wheel
+from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
 from tests.package_index import PASSWORD, package_index
 from tests.packages.servers.certificates import certificates
 from tests.transcripts import transcribed
 from tests.wheels import make_wheel
 
 
-def machine(minor: int, processor: str) -> Machine:
+def machine(minor: int, processor: str) -> MachineKind:
     markers = {
         "python_version": f"3.{minor}",
         "python_full_version": f"3.{minor}.1",
         "platform_machine": processor,
     }
     tags = (f"cp3{minor}-cp3{minor}-manylinux_2_28_{processor}", "py3-none-any")
-    return Machine(f"manylinux_2_36_{processor}", own_machine().markers | markers, tags)
+    return MachineKind(f"manylinux_2_36_{processor}", own_machine().markers | markers, tags)
 
 
 OLD, NEW = machine(11, "x86_64"), machine(13, "aarch64")
@@ -50,7 +50,7 @@ def library(folder: Path, name: str = "lib", **more) -> Path:
     return make_wheel(folder, name, has_steps=False, **more)
 
 
-def wheel(path: Path, *machines: Machine) -> Wheel:
+def wheel(path: Path, *machines: MachineKind) -> Wheel:
     found = read_wheel(path, sha256=sha256_of(path), payload="").wheel
     return replace(found, machines=tuple(each.name for each in machines))
 
@@ -66,8 +66,10 @@ def gather(tmp_path_factory, monkeypatch):
     def gathered(
         source, url=None, *, machines=(OLD,), folders=(), lock=None, kept=None, partial=False, is_off=None
     ):
-        index = Index(tmp_path_factory.mktemp("scratch"), url, url is None if is_off is None else is_off)
-        found = Gathering(str(source), index, folders=folders, lock=lock).wheels(
+        index = PackageIndex(
+            tmp_path_factory.mktemp("scratch"), url, url is None if is_off is None else is_off
+        )
+        found = WheelCollector(str(source), index, folders=folders, lock=lock).wheels(
             machines, kept=kept or {}, partial=partial
         )
         return {path.name: names for path, names in found.items()}
@@ -82,8 +84,8 @@ def test_extras_and_markers_are_followed_and_the_node_itself_is_never_needed(tmp
         wheel(library(tmp_path, requires=["speed; extra == 'fast'", "acme"])),
         *(wheel(library(tmp_path, name)) for name in ("speed", "back", "unused")),
     ]
-    assert [each.name for each in choose("acme", wheels, OLD)] == ["acme", "lib", "back", "speed"]
-    assert [each.name for each in choose("acme", wheels, NEW)] == ["acme", "lib", "speed"]
+    assert [each.name for each in select_wheels("acme", wheels, OLD)] == ["acme", "lib", "back", "speed"]
+    assert [each.name for each in select_wheels("acme", wheels, NEW)] == ["acme", "lib", "speed"]
 
 
 @pytest.mark.parametrize(
@@ -97,28 +99,30 @@ def test_extras_and_markers_are_followed_and_the_node_itself_is_never_needed(tmp
 )
 def test_what_is_missing_is_named(tmp_path, has, said):
     wheels = [wheel(make_wheel(tmp_path, "acme", requires=["lib>=1"])), wheel(library(tmp_path, **has))]
-    with pytest.raises(NoBuild, check=said):
-        choose("acme", wheels, OLD)
+    with pytest.raises(NoCompatibleBuild, check=said):
+        select_wheels("acme", wheels, OLD)
 
 
 def test_wheels_for_a_new_machine_change_nothing_for_the_others(tmp_path):
     own = wheel(make_wheel(tmp_path, "acme", requires=["lib"]))
     first = [own, wheel(library(tmp_path, tag=OLD.tags[0]))]
-    both = Machines([(OLD, ["n1"]), (NEW, ["n2"])], [])
+    both = ClusterMachines([(OLD, ["n1"]), (NEW, ["n2"])], [])
     with pytest.raises(RequestInvalid, check=transcribed("n2", "--partial")):
-        for_machines(own, (), first, both, needed=None)
-    kept = for_machines(own, (), first, both, needed={"n1"})
-    more = for_machines(own, kept, [own, wheel(library(tmp_path, version="2"), OLD, NEW)], both, needed=None)
+        wheels_for_machines(own, (), first, both, needed=None)
+    kept = wheels_for_machines(own, (), first, both, needed={"n1"})
+    more = wheels_for_machines(
+        own, kept, [own, wheel(library(tmp_path, version="2"), OLD, NEW)], both, needed=None
+    )
     lock = Pylock.from_dict(tomllib.loads(lock_text(more)))
     for kind, version in ((OLD, "1.0.0"), (NEW, "2")):
         expected = ["acme==1.0.0", f"lib=={version}"]
-        assert pins(choose("acme", more, kind)) == expected
+        assert pins(select_wheels("acme", more, kind)) == expected
         assert (
             pins(each for each in lock.packages if not each.marker or each.marker.evaluate(kind.markers))
             == expected
         )
     with pytest.raises(Conflict, check=transcribed()):
-        for_machines(own, kept, [wheel(make_wheel(tmp_path, "acme", "x = 1"))], both, needed=None)
+        wheels_for_machines(own, kept, [wheel(make_wheel(tmp_path, "acme", "x = 1"))], both, needed=None)
 
 
 @pytest.mark.parametrize(
@@ -153,10 +157,10 @@ def test_the_package_is_the_wheel_with_steps_that_no_other_needs(tmp_path):
         make_wheel(tmp_path, "b"),
     ]
     read = [read_wheel(each, sha256="", payload="") for each in (library(tmp_path), *paths)]
-    assert package_among(read[:3], None).name == "acme"
+    assert find_package_wheel(read[:3], None).name == "acme"
     for some in (read, read[:1]):
         with pytest.raises(RequestInvalid, check=transcribed()):
-            package_among(some, None)
+            find_package_wheel(some, None)
 
 
 def test_each_python_and_processor_gets_its_own_builds(tmp_path, gather):
@@ -246,7 +250,7 @@ def test_no_two_threads_that_choose_wheels_are_in_ast_at_once(tmp_path, monkeypa
 
     monkeypatch.setattr(ast, "parse", interrupted)
     with ThreadPoolExecutor(4) as threads:
-        assert list(threads.map(lambda _: choose("acme", wheels, OLD), range(4))) == [wheels] * 4
+        assert list(threads.map(lambda _: select_wheels("acme", wheels, OLD), range(4))) == [wheels] * 4
     assert together == {1}
 
 
@@ -295,9 +299,9 @@ async def test_a_full_disk_keeps_its_reserve_and_is_not_blamed_on_the_wheel(tmp_
         yield path.read_bytes()
 
     settings = SimpleNamespace(disk_reserve_bytes=0)
-    folders = Folders(tmp_path / "packages", SimpleNamespace(read=read, settings=settings))
+    folders = PackageFolders(tmp_path / "packages", SimpleNamespace(read=read, settings=settings))
     with pytest.raises(StorageFull, check=transcribed()):
-        await folders.make([wheel(path)])
+        await folders.ensure_unpacked([wheel(path)])
     assert not list(folders.directory.iterdir())
     settings.disk_reserve_bytes = 1 << 62
     with pytest.raises(StorageFull):

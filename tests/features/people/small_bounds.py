@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from node.features.people import archive, document, export, questions, traces, unmarked
+from node.features.privacy.subject_requests import archive, document, export, locations, queries, unclassified
 
-vars(traces).update(rows_at_once_max=4)
-vars(questions).update(answer_bytes_max=2000, _RECORDS_AT_ONCE=10)
-vars(unmarked).update(search_s_max=0.0)
+vars(locations).update(rows_at_once_max=4)
+vars(queries).update(answer_bytes_max=2000, _RECORDS_AT_ONCE=10)
+vars(unclassified).update(search_s_max=0.0)
 vars(export).update(opened_bytes_max=10_000)
 vars(document).update(page_chars_max=1500)
 vars(archive).update(export_bytes_max=1_000_000, _CHUNK=1000)

@@ -14,15 +14,15 @@ import pytest
 from aiohttp import test_utils, web
 from hypothesis import example, given, settings
 
-from node.api.render import value_json
-from node.features.people import pages
-from node.features.people.archive import Archive
-from node.features.people.walking import json_of, texts_of
+from node.api.responses.render import value_json
+from node.features.privacy.subject_requests import pages
+from node.features.privacy.subject_requests.archive import ExportArchive
+from node.features.privacy.subject_requests.value_stream import iter_json, iter_texts
+from node.language import codec
+from node.language.values import from_json
 from tests.property.workflow.test_values_pass import json_values
 from tests.transcripts import transcribed
 from thaiyyal.client import Client, Unreachable
-from workflow import codec
-from workflow.values import from_json
 
 
 @settings(max_examples=50, deadline=None)
@@ -30,16 +30,16 @@ from workflow.values import from_json
 @example({"a": [[], {}, [{"b": {}}], list(range(20))], **dict.fromkeys("cdefghijklmnopqrs", "x" * 5000)})
 def test_json_in_pieces_is_the_json_of_the_api(data: Any) -> None:
     value = codec.encode(from_json(data))
-    assert json.loads(b"".join(json_of(value))) == json.loads(value_json(value))
+    assert json.loads(b"".join(iter_json(value))) == json.loads(value_json(value))
 
 
 def test_a_word_is_whole_in_one_slice_of_a_long_text() -> None:
     value = codec.encode({"note": " " * (64 * 1024 - 3) + "ann@example.org"})
-    assert [field for field, text in texts_of(value) if "ann@example.org" in text] == ["note"]
+    assert [field for field, text in iter_texts(value) if "ann@example.org" in text] == ["note"]
 
 
 def test_what_users_wrote_becomes_no_markup_and_no_link() -> None:
-    shown = pages.shown({"<i>": [{"$file": "https://example.org", "holds": "<i>"}]})
+    shown = pages.render_json({"<i>": [{"$file": "https://example.org", "holds": "<i>"}]})
     assert "<i>" not in shown
     assert "href" not in shown
 
@@ -50,21 +50,21 @@ async def test_an_archive_may_be_bigger_than_the_plain_format_allows(
     megabytes = 9500 if os.environ.get("THAIYYAL_ENDURANCE") else 3
     if megabytes == 3:
         monkeypatch.setattr(zipfile, "ZIP64_LIMIT", 1 << 20)
-    with closing(Archive(tmp_path)) as archive:
+    with closing(ExportArchive(tmp_path)) as archive:
         for _ in range(megabytes):
-            await archive.write_beside(bytes(1 << 20))
-        begun = b"".join([part async for part in archive.add_beside("data.json")])
+            await archive.write_spooled(bytes(1 << 20))
+        begun = b"".join([part async for part in archive.add_spooled("data.json")])
         assert not zipfile.is_zipfile(io.BytesIO(begun))
-        with zipfile.ZipFile(io.BytesIO(begun + await archive.end())) as whole:
+        with zipfile.ZipFile(io.BytesIO(begun + await archive.finish())) as whole:
             assert whole.getinfo("data.json").file_size == megabytes << 20
             assert whole.testzip() is None
 
 
 async def test_a_file_that_begins_packed_is_not_packed_again(tmp_path: Path) -> None:
     files = {"scan": [os.urandom(50_000), bytes(50_000)], "text": [bytes(100_000)], "empty": []}
-    with closing(Archive(tmp_path)) as archive:
+    with closing(ExportArchive(tmp_path)) as archive:
         parts = [part for name, chunks in files.items() async for part in archive.add(name, chunks)]
-        with zipfile.ZipFile(io.BytesIO(b"".join([*parts, await archive.end()]))) as whole:
+        with zipfile.ZipFile(io.BytesIO(b"".join([*parts, await archive.finish()]))) as whole:
             assert [whole.read(name) for name in files] == [b"".join(each) for each in files.values()]
             assert [each.compress_size > 100_000 for each in whole.infolist()] == [True, False, False]
 

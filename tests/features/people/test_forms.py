@@ -11,7 +11,12 @@ from collections.abc import Callable, Iterable
 import pytest
 from stdnum import luhn
 
-from node.features.people.forms import FORMS, Evidence, finder_of, seen_in
+from node.features.privacy.subject_requests.pii_patterns import (
+    PII_PATTERNS,
+    PiiEvidence,
+    find_pii,
+    subject_matcher,
+)
 
 ORDINARY: dict[str, Callable[[random.Random], object]] = {
     "uuid": lambda rng: str(uuid.UUID(int=rng.getrandbits(128))).upper(),
@@ -49,14 +54,14 @@ EXAMPLES = {
 
 
 def told(field: str, values: Iterable[object]) -> list[str]:
-    weighed: dict[str, Evidence] = defaultdict(Evidence)
+    weighed: dict[str, PiiEvidence] = defaultdict(PiiEvidence)
     for value in values:
-        for seen in seen_in(field, str(value)):
-            weighed[seen.form.name].add(seen)
+        for seen in find_pii(field, str(value)):
+            weighed[seen.pattern.name].add(seen)
     return [name for name, evidence in weighed.items() if evidence.is_enough]
 
 
-@pytest.mark.parametrize("name", ["mail address", *[form.name for form in FORMS]])
+@pytest.mark.parametrize("name", ["mail address", *[form.name for form in PII_PATTERNS]])
 def test_one_value_is_enough_where_its_form_or_a_word_says_what_it_is(name: str) -> None:
     field, text = EXAMPLES[name]
     assert told(field, [text]) == [name]
@@ -97,5 +102,5 @@ def test_ordinary_ids_times_and_amounts_raise_no_alarm(field: str) -> None:
 def test_a_subject_is_found_however_it_is_written_and_only_whole(
     subject: str, has_it: str, has_another: str
 ) -> None:
-    assert finder_of(subject)(has_it)
-    assert not finder_of(subject)(has_another)
+    assert subject_matcher(subject)(has_it)
+    assert not subject_matcher(subject)(has_another)

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.needs import Need, Room, Work
+from node.coordinator.leader.scheduling.pool_demand import MemberCapacity, PoolDemand, WorkGroup
 from node.coordinator.operations import QueueDemand
-from node.features.queues.questions import GetDemand, GetWork
+from node.features.queues.queries import GetPoolDemand, GetQueueDemand
+from node.language.messages import ResourceSize
 from tests.api_server import Served
-from workflow.messages import Size
 
 
 def report_load(served: Served) -> None:
@@ -27,7 +27,7 @@ def report_load(served: Served) -> None:
         slots_voters=2,
         workers=2,
     )
-    served.engine.responses[GetDemand] = lambda query: [
+    served.engine.responses[GetQueueDemand] = lambda query: [
         replace(busy, name=name) for name in ("", "default", query.queue) if name is not None
     ]
 
@@ -51,10 +51,10 @@ async def test_a_worker_to_come_may_have_other_slots(served: Served) -> None:
 
 
 async def test_work_and_nodes_have_their_sizes_by_name(served: Served) -> None:
-    size = Size(1000, 2**30, (("gpu", 1),))
-    served.engine.responses[GetWork] = lambda _: Work(
+    size = ResourceSize(1000, 2**30, (("gpu", 1),))
+    served.engine.responses[GetPoolDemand] = lambda _: PoolDemand(
         [
-            Need(
+            WorkGroup(
                 queue="default",
                 labels={},
                 size=size,
@@ -66,7 +66,7 @@ async def test_work_and_nodes_have_their_sizes_by_name(served: Served) -> None:
             )
         ],
         [
-            Room(
+            MemberCapacity(
                 id="n1",
                 labels={},
                 queues=None,

@@ -13,20 +13,20 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from node.coordinator.state.cluster.regions import Drill
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.regions import Drill
 from node.errors import Conflict, ThaiyyalError, Unavailable
-from node.features.regions.drills.leading import Conductor
-from node.features.regions.drills.silent import Listener
-from node.features.regions.questions import BeginDrill
+from node.features.regions.drills.controller import DrillController
+from node.features.regions.drills.participant import DrillParticipant
+from node.features.regions.queries import StartDrillMutation
+from node.language.messages import StepPolicy, Task
+from node.language.policies.placement import PREFERRED
+from node.language.policies.regions import REGION
 from node.sites import Site
 from tests.unit.coordinator.dispatch_rig import Cluster, Worker
 from tests.unit.coordinator.plans import Seg, done, make_plan
 from tests.waiting import until
-from workflow.messages import StepPolicy, Task
-from workflow.placing import PREFERRED
-from workflow.regions import REGION
 
 PLANS = {
     "write": make_plan([Seg(effect="write")], name="write"),
@@ -62,24 +62,24 @@ class Hush:
         self.reason = reason
         self.times += 1
         self.world.rewire()
-        return self.world.all()[self.id].agent.fall_silent()
+        return self.world.all()[self.id].agent.suspend()
 
     def end(self) -> None:
         self.reason = ""
-        self.world.all()[self.id].agent.speak_again()
+        self.world.all()[self.id].agent.resume()
         self.world.rewire()
 
-    def linked(self, cls: object) -> list[str]:
+    def connected_peers(self, cls: object) -> list[str]:
         return self.world.net.links[self.id].peers_up()
 
-    async def tell(self, id: str, word: bytes) -> bytes:
+    async def send(self, id: str, word: bytes) -> bytes:
         if id in self.world.hanging:
             self.world.hanging.remove(id)
             await asyncio.Event().wait()
         await asyncio.sleep(0 if id == self.id else WAY_S)
         if {id, self.id} & self.world.dead or id in self.world.hard_of_hearing:
             raise Unavailable("no answer")
-        return await self.world.listeners[id].hear(word)
+        return await self.world.listeners[id].handle_message(word)
 
 
 class World(Cluster):
@@ -94,7 +94,7 @@ class World(Cluster):
         self.behind: set[str] = set()  # voters that do not keep up with the log
         self.hanging: list[str] = []  # one word to each of these never arrives, and nobody says so
         self.hushes = {id: Hush(self, id) for id in SITES}
-        self.listeners: dict[str, Listener] = {}
+        self.listeners: dict[str, DrillParticipant] = {}
         self.sends = ""  # what the leader has sent itself
         self.stays = {PLANS["long"].hash, PLANS["read"].hash}  # tasks of these do not end by themselves
         self._apart_since: dict[frozenset[str], float] = {}
@@ -107,9 +107,9 @@ class World(Cluster):
         worker._begin()
         worker.pool.behave = lambda task: self._run(worker, task)
         if site.is_witness:
-            worker.agent.use(None)
+            worker.agent.set_pool(None)
         time = asyncio.get_running_loop().time
-        self.listeners[id] = Listener(self.hushes[id], site.region, lambda: worker.agent.term, time)
+        self.listeners[id] = DrillParticipant(self.hushes[id], site.region, lambda: worker.agent.term, time)
 
     def _run(self, worker: Worker, task: Task) -> None:
         pool, key = worker.pool, (task.execution_id, task.segment, task.path, task.attempt)
@@ -181,9 +181,7 @@ class World(Cluster):
     def around(self, id: str) -> Any:
         def standings() -> Any:
             working = {voter for voter in VOTERS - self.behind if self.reaches(id, voter)}
-            return SimpleNamespace(
-                standings={each: SimpleNamespace(working=each in working) for each in VOTERS}
-            )
+            return SimpleNamespace(health={each: SimpleNamespace(working=each in working) for each in VOTERS})
 
         async def members() -> list[Any]:
             status_of = self.nodes[id].workers.status_of
@@ -197,18 +195,18 @@ class World(Cluster):
             self.elect(to)
 
         control = SimpleNamespace(
-            steering=SimpleNamespace(look_again=standings),
+            membership=SimpleNamespace(observe_now=standings),
             members=members,
             transfer_leadership=transfer_leadership,
         )
         return SimpleNamespace(
             node_id=id,
             site=SITES[id],
-            silence=self.hushes[id],
+            simulated_partition=self.hushes[id],
             watch=self,
             voters=lambda: VOTERS,
             control=lambda: control,
-            background={"streams": SimpleNamespace(sends=lambda: self.sends)},
+            background={"streams": SimpleNamespace(unrecorded_sends=lambda: self.sends)},
         )
 
     # ---- what tests ask
@@ -224,7 +222,7 @@ class World(Cluster):
         return {id for id, hush in self.hushes.items() if hush.reason}
 
     async def drill(self, region: str, for_s: float = 10.0) -> None:
-        await BeginDrill(region, for_s).answer(self.coordinator, False)
+        await StartDrillMutation(region, for_s).execute(self.coordinator, False)
 
     async def when(self, condition: Any, within_s: float = 150.0) -> None:
         """Assert that the condition holds within a liveness bound, in virtual time."""
@@ -266,13 +264,16 @@ async def world_of(directory: Path, seed: int = 1) -> AsyncIterator[World]:
         (directory / id).mkdir(parents=True)
         if id in VOTERS:
             ways = SimpleNamespace(
-                region=SITES[id].region, is_spread=False, to_region=lambda region: WAY_S, way_s=lambda: WAY_S
+                region=SITES[id].region,
+                is_multi_region=False,
+                to_region=lambda region: WAY_S,
+                latency_allowance_s=lambda: WAY_S,
             )
-            world.add_voter(id, feature_level=LEVEL).coordinator.leader.placing.ways = ways
+            world.add_voter(id, feature_level=LEVEL).coordinator.leader.placement.latencies = ways
         else:
             world.add_worker(id)
         world.begin_node(id)
-    conductors = [Conductor(world.around(id), node.coordinator) for id, node in world.nodes.items()]
+    conductors = [DrillController(world.around(id), node.coordinator) for id, node in world.nodes.items()]
     world.elect("eu1")
     await world.until(lambda: world.remote.status_of("eu1") == "up")
     await world.admit(*list(SITES)[1:])

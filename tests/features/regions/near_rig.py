@@ -11,18 +11,18 @@ from pathlib import Path
 from typing import Any
 
 from gossip import NodeMeta
-from node.cluster.engine_server import EngineServer
-from node.cluster.forward import ClusterEngine
-from node.cluster.near.keeping_up import KeepingUp, PaceSettings
-from node.cluster.near.reading import NearReads
-from node.cluster.near.replica import NearReplica
-from node.cluster.near.vicinity import Vicinity, VicinitySettings
-from node.cluster.neighbours import Neighbour
+from node.cluster.local_reads.lag_monitor import ReplicaLagMonitor, ReplicaLagSettings
+from node.cluster.local_reads.replica import LocalReadServer
+from node.cluster.local_reads.router import LocalReadRouter
+from node.cluster.local_reads.topology import CutOffSettings, RegionTopology
+from node.cluster.membership.discovery import DiscoveredPeer
 from node.cluster.payloads import wire
-from node.coordinator.state.levels import LEVEL
+from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.forwarding import ClusterEngine
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import Unavailable
-from node.features import questions
-from node.links.settings import LinkClass
+from node.features import leader_request_types
+from node.peers.settings import TrafficClass
 from node.sites import Site
 from raft import Settings
 from tests.payload_rig import PayloadNode, PayloadRig
@@ -30,16 +30,16 @@ from tests.waiting import until
 
 RAFT = Settings(election_timeout_min_s=30.0, election_timeout_max_s=60.0, heartbeat_interval_s=0.05)
 """The founder stays the leader, on any machine."""
-PACE = PaceSettings(lag_s_max=0.4, pace_s=0.02, patience_s=0.5)
-VICINITY = VicinitySettings(leaderless_s=0.0, look_s=0.005)
+PACE = ReplicaLagSettings(lag_s_max=0.4, pace_s=0.02, patience_s=0.5)
+VICINITY = CutOffSettings(leaderless_s=0.0, look_s=0.005)
 
 
-def neighbour(name: str, *, may_vote: bool = True, state: Any = "alive") -> Neighbour:
+def neighbour(name: str, *, may_vote: bool = True, state: Any = "alive") -> DiscoveredPeer:
     site = Site(name[0], is_witness=name[0] == "w" and may_vote)
     meta = NodeMeta(
         roles=("voter" if may_vote else "worker",), labels=site.labels(), api_address=f"{name}:7410"
     )
-    return Neighbour(name, f"{name}:7411", state, meta)
+    return DiscoveredPeer(name, f"{name}:7411", state, meta)
 
 
 class Near:
@@ -51,7 +51,7 @@ class Near:
         coordinator, watch, plain_call = node.coordinator, node.watch, node.calls.call
 
         async def call(peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
-            if not self.is_up(peer, LinkClass.API):
+            if not self.is_up(peer, TrafficClass.API):
                 raise Unavailable(f"{peer} is not reached")
             if method == wire.PUT and peer in rig.slow_disks:
                 await rig.slow_disks[peer].wait()
@@ -60,32 +60,36 @@ class Near:
             return answer
 
         calls.call, calls.role_of = call, lambda peer: None
-        self.vicinity = vicinity = Vicinity(
+        self.vicinity = vicinity = RegionTopology(
             node_id=self.name, region=self.name[0], watch=watch, mesh=self, distances=self, settings=VICINITY
         )
         vicinity.unconfirmed_s = lambda: 60.0 if self.name[0] == rig.cut_region else 0.0
         applied = None if coordinator is None else lambda: coordinator.replica.applied_index
-        NearReads(vicinity=vicinity, calls=calls, watch=watch, applied_here=applied, level=lambda: LEVEL)
+        LocalReadRouter(
+            topology=vicinity, calls=calls, watch=watch, applied_here=applied, level=lambda: LEVEL
+        )
         self.engine = ClusterEngine(node_id=self.name, local=coordinator, calls=calls, watch=watch)
         if coordinator is None or node.raft is None:
             return
         status = node.raft.status
         vicinity.voters = lambda: frozenset(status().voters)
-        server = EngineServer(calls, coordinator, watch, node_id=self.name, questions=questions())
-        keeping_up = KeepingUp(
-            coordinator=coordinator, calls=calls, watch=watch, vicinity=vicinity, status=status, settings=PACE
+        server = EngineServer(
+            calls, coordinator, watch, node_id=self.name, request_types=leader_request_types()
         )
-        NearReplica(
+        keeping_up = ReplicaLagMonitor(
+            coordinator=coordinator, calls=calls, watch=watch, topology=vicinity, status=status, settings=PACE
+        )
+        LocalReadServer(
             coordinator=coordinator,
             calls=calls,
-            vicinity=vicinity,
-            keeping_up=keeping_up,
-            questions=questions(),
-        ).serve(wire.LOOK, node.payloads.look_here)
+            topology=vicinity,
+            lag_monitor=keeping_up,
+            request_types=leader_request_types(),
+        ).serve(wire.LOOKUP, node.payloads.serve_lookup)
         rig.closing.push_async_callback(server.close)
         rig.closing.push_async_callback(keeping_up.close)
 
-    def is_up(self, peer: str, cls: LinkClass) -> bool:
+    def is_up(self, peer: str, cls: TrafficClass) -> bool:
         return peer[0] == self.name[0] or self.rig.cut_region not in (peer[0], self.name[0])
 
     def to_member(self, node_id: str) -> float:
@@ -146,6 +150,6 @@ async def spread(
         rig.update({name: Near(rig, node) for name, node in payloads.nodes.items()})
         for near in rig.values():
             for name in rig:
-                near.vicinity.heard_of(neighbour(name, may_vote=name in voters))
+                near.vicinity.on_peer_changed(neighbour(name, may_vote=name in voters))
         await rig.caught_up()
         yield rig

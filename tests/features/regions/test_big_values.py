@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.cluster.payloads import wire
-from node.cluster.payloads.spreading import copies_outside, is_worth_waiting
+from node.cluster.payloads.placement import copies_outside, is_worth_waiting
 from tests.features.regions.near_rig import NearRig, spread
 from tests.payload_rig import value
 from tests.waiting import until

@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from node.identity.authority import Authority, make_key_and_csr
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from thaiyyal._transport.credentials import credential_directories, credential_file_name
+from thaiyyal._transport.failover import failover_addresses_max, is_safe_failover, parse_failover_hint
+from thaiyyal._transport.login_store import StoredLogin, save_login
 from thaiyyal.client import ApiError, Client, RetrySettings
-from thaiyyal.credentials import directories, file_name
-from thaiyyal.elsewhere import followed_max, may_follow, named_in
-from thaiyyal.kept_logins import Login, keep_login
 
 QUICK: dict[str, Any] = {"attempts_max": 3, "delay_first_s": 0.001}
 VALUE = {"key": "k", "value": 1, "revision": 1, "changed_at": "2026-01-01T00:00:00Z"}
@@ -56,7 +56,7 @@ async def serve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     monkeypatch.delenv("THAIYYAL_API_TOKEN", raising=False)
     runners: list[web.ServerRunner] = []
 
-    async def one(authority: Authority | None = None) -> Server:
+    async def one(authority: CertificateAuthority | None = None) -> Server:
         server, context = Server(), None
         if authority is not None:
             key, csr = make_key_and_csr("n1")
@@ -127,7 +127,7 @@ async def test_it_can_be_told_to_stay(serve: Serve, by: str, monkeypatch: pytest
 
 
 async def test_its_token_goes_only_to_a_certificate_that_it_trusts(serve: Serve, tmp_path: Path) -> None:
-    ours, theirs = Authority.found("ours"), Authority.found("theirs")
+    ours, theirs = CertificateAuthority.create("ours"), CertificateAuthority.create("theirs")
     (ca := tmp_path / "ca.crt").write_bytes(ours.ca_cert)
     home, plain, foreign, other = await serve(ours), await serve(), await serve(theirs), await serve(ours)
     home.names = [plain.url, foreign.url, other.url]
@@ -141,9 +141,9 @@ async def test_a_login_goes_along_and_a_nodes_own_credential_does_not(serve: Ser
     home.names = [other.url]
 
     def write_credential(server: Server, token: str) -> None:
-        directories()[0].mkdir(mode=0o700, exist_ok=True)
-        name = file_name("127.0.0.1", int(server.url.rpartition(":")[2]))
-        (directories()[0] / name).write_text(json.dumps({"url": server.url, "token": token}))
+        credential_directories()[0].mkdir(mode=0o700, exist_ok=True)
+        name = credential_file_name("127.0.0.1", int(server.url.rpartition(":")[2]))
+        (credential_directories()[0] / name).write_text(json.dumps({"url": server.url, "token": token}))
 
     async def put() -> None:
         async with Client(home.url, retry=RetrySettings(**QUICK)) as client:
@@ -154,7 +154,7 @@ async def test_a_login_goes_along_and_a_nodes_own_credential_does_not(serve: Ser
         await put()
     write_credential(other, "of the other")
     await put()
-    keep_login(Login((home.url,), "of a person", time.time() + 3600, "", "ada"))
+    save_login(StoredLogin((home.url,), "of a person", time.time() + 3600, "", "ada"))
     await put()
     assert [token for _, token, _ in other.asked] == ["of the other", "of a person"]
 
@@ -183,7 +183,7 @@ async def test_it_says_strong_when_asked_to(serve: Serve, monkeypatch: pytest.Mo
     ],
 )
 def test_it_takes_no_step_down(own: str, named: str, is_followed: bool) -> None:
-    assert may_follow(own, named) == is_followed
+    assert is_safe_failover(own, named) == is_followed
 
 
 def test_only_so_many_plain_addresses_are_taken_from_a_refusal() -> None:
@@ -195,7 +195,14 @@ def test_only_so_many_plain_addresses_are_taken_from_a_refusal() -> None:
         "https://eu.test:0",
         "https://eu.test:1",
     ]
-    assert named_in({"elsewhere": {"region": "eu", "addresses": odd}}) == ("eu", ("https://eu.test:1",))
+    assert parse_failover_hint({"elsewhere": {"region": "eu", "addresses": odd}}) == (
+        "eu",
+        ("https://eu.test:1",),
+    )
     many = [f"https://eu.test:{port}" for port in range(1, 100)]
-    assert len(named_in({"elsewhere": {"addresses": many}})[1]) == followed_max
-    assert named_in({"elsewhere": "eu"}) == named_in({"elsewhere": {"addresses": "x"}}) == ("", ())
+    assert len(parse_failover_hint({"elsewhere": {"addresses": many}})[1]) == failover_addresses_max
+    assert (
+        parse_failover_hint({"elsewhere": "eu"})
+        == parse_failover_hint({"elsewhere": {"addresses": "x"}})
+        == ("", ())
+    )

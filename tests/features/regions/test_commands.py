@@ -24,8 +24,8 @@ from tests.forks import AS_SCRIPT
 from tests.node_process import NodeProcess
 from tests.transcripts import transcribed
 from tests.waiting import eventually
+from thaiyyal.api.regions import RegionsOverview
 from thaiyyal.client import ApiError
-from thaiyyal.regions import Regions
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -50,12 +50,12 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         made.close()
 
 
-def view(node: NodeProcess) -> Regions:
+def view(node: NodeProcess) -> RegionsOverview:
     with node.client() as client:
         return client.regions.view()
 
 
-def until(node: NodeProcess, holds: Any) -> Regions:
+def until(node: NodeProcess, holds: Any) -> RegionsOverview:
     return eventually(lambda: holds(found := view(node)) and found, what="the view", every_s=0.2)
 
 
@@ -169,7 +169,7 @@ def test_without_a_leader_a_voter_and_a_worker_say_what_they_see(cluster: Cluste
     cluster.nodes["eu"].kill()
     cluster.nodes["ap"].kill()
 
-    def seen_by(name: str) -> Regions:
+    def seen_by(name: str) -> RegionsOverview:
         return until(
             cluster.nodes[name],
             lambda found: (

@@ -11,8 +11,13 @@ import pytest
 
 from node.errors import Conflict, NotFound, RequestInvalid
 from node.features.regions.drills.phases import hold_s_max, prepare_s_max
-from node.features.regions.drills.words import PATIENCE_S
-from node.features.regions.questions import BeginDrill, DrainRegion, StopDrill, doings
+from node.features.regions.drills.protocol import LEASE_S
+from node.features.regions.queries import (
+    DrainRegionMutation,
+    StartDrillMutation,
+    StopDrillMutation,
+    region_operations,
+)
 from tests.features.regions.drill_rig import PLANS, SITES, world_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import virtual
@@ -22,7 +27,7 @@ EU = {"eu1", "eu2", "euw"}
 
 
 def detail(world) -> str:
-    return doings(world.coordinator).drills[0].detail
+    return region_operations(world.coordinator).drills[0].detail
 
 
 @virtual
@@ -32,7 +37,7 @@ async def test_the_leaders_region_falls_silent_and_returns_and_no_write_is_in_do
         await world.drill("eu", 20)
         await world.when(lambda: world.row.took_over)
         assert world.silent == EU
-        assert not world.coordinator.state.regions.holds_writes
+        assert not world.coordinator.state.regions.blocks_writes
         drill = await world.report()
         assert (drill.outcome, drill.took_over_region, drill.not_as_before) == ("completed", "us", ())
         assert drill.pause_s == pytest.approx(6.0, abs=0.3)
@@ -113,7 +118,7 @@ async def test_the_silent_speak_again_by_themselves_when_the_leader_dies_and_sta
         await world.drill("us", 600)
         await world.when(lambda: world.row.tasks_repeated is not None)
         world.kill("eu1")
-        await world.when(lambda: not world.silent, within_s=PATIENCE_S + 0.2)
+        await world.when(lambda: not world.silent, within_s=LEASE_S + 0.2)
         world.revive("eu1")
         drill = await world.report()
         assert (drill.outcome, drill.not_as_before, world.leader) == ("ended_early", (), "eu1")
@@ -199,13 +204,13 @@ async def test_a_person_ends_it_in_any_phase_and_a_repetition_of_that_is_no_erro
     async with world_of(tmp_path) as world, world.paying():
         await world.drill("eu", 600)
         await world.when(lambda: world.row.writes == "ending")
-        assert (await StopDrill("eu").answer(world.coordinator, False)).phase == "ended"
-        assert (await StopDrill("eu").answer(world.coordinator, True)).outcome == "stopped"
+        assert (await StopDrillMutation("eu").execute(world.coordinator, False)).phase == "ended"
+        assert (await StopDrillMutation("eu").execute(world.coordinator, True)).outcome == "stopped"
         with pytest.raises(NotFound, check=transcribed("eu")):
-            await StopDrill("eu").answer(world.coordinator, False)
+            await StopDrillMutation("eu").execute(world.coordinator, False)
         await world.drill("eu", 600)
         await world.when(lambda: world.row.took_over)
-        await StopDrill("eu").answer(world.coordinator, False)
+        await StopDrillMutation("eu").execute(world.coordinator, False)
         drill = await world.report()
         assert (drill.number, drill.outcome, drill.not_as_before, world.leader) == (2, "stopped", (), "eu1")
 
@@ -221,8 +226,10 @@ async def test_it_is_refused_at_once_with_the_reason(tmp_path):
         world.kill("us2")
         with pytest.raises(Conflict, check=transcribed("2", "5", "3", "us2")):
             await world.drill("eu")
-        first = await BeginDrill("ap", 10, "once").answer(world.coordinator, False)
-        assert (await BeginDrill("ap", 10, "once").answer(world.coordinator, True)).number == first.number
+        first = await StartDrillMutation("ap", 10, "once").execute(world.coordinator, False)
+        assert (
+            await StartDrillMutation("ap", 10, "once").execute(world.coordinator, True)
+        ).number == first.number
         with pytest.raises(Conflict, check=transcribed("ap")):
             await world.drill("us")
         assert (await world.report()).outcome == "completed", "a voter that was missing before is no news"
@@ -233,18 +240,18 @@ async def test_a_drain_tells_how_far_it_is(tmp_path):
     async with world_of(tmp_path) as world:
         id = await world.start("long")
         await world.until(lambda: world.where(id))
-        await DrainRegion("us").answer(world.coordinator, False)
+        await DrainRegionMutation("us").execute(world.coordinator, False)
         waiting = await world.start("read")
-        drain = await DrainRegion("us").answer(world.coordinator, False)
+        drain = await DrainRegionMutation("us").execute(world.coordinator, False)
         assert (drain.drained, drain.leads, drain.tasks_left, drain.steps_waiting) == (False, False, 1, 1)
         assert drain.detail == transcribed(1)
         pool = world.all()[world.where(id)[0]].pool
         pool.finish(next(iter(pool.frames)), done(PLANS["long"], 0))
         await world.ended(id)
-        assert doings(world.coordinator).drains[0].drained
-        await DrainRegion("us", False).answer(world.coordinator, False)
+        assert region_operations(world.coordinator).drains[0].drained
+        await DrainRegionMutation("us", False).execute(world.coordinator, False)
         await world.until(lambda: world.where(waiting))
-        drain = await DrainRegion("eu").answer(world.coordinator, False)
+        drain = await DrainRegionMutation("eu").execute(world.coordinator, False)
         assert (drain.drained, drain.leads) == (False, True)
 
 
@@ -266,7 +273,7 @@ async def test_whoever_dies_at_whatever_moment_the_drill_ends_with_a_reason_and_
         drill = await world.report()
         assert drill.outcome
         assert drill.reason
-        await asyncio.sleep(PATIENCE_S)
+        await asyncio.sleep(LEASE_S)
         assert not world.silent
         assert not [id for id, hush in world.hushes.items() if hush.times > 1 + (id == victim)]
         assert (await world.ended(await world.start("eu"))).status == "completed"

@@ -11,16 +11,16 @@ from typing import Any, TypeVar
 import pytest
 
 from node.api.ids import new_execution_id
-from node.api.questions import ListExecutions
+from node.api.shared.queries import ListExecutions
 from node.caller import Caller, acting_as
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.near import wire
-from node.cluster.near.vicinity import Vicinity, VicinitySettings
-from node.cluster.near.visit import Visit, visiting
+from node.cluster.local_reads import wire
+from node.cluster.local_reads.request_context import RegionalRequest, current_regional_request
+from node.cluster.local_reads.topology import CutOffSettings, RegionTopology
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import NotFound, OutcomeUnknown, Unavailable
-from node.features.steering.questions import Cancel
-from node.links.settings import LinkClass
+from node.features.executions.control.queries import CancelExecution
+from node.peers.settings import TrafficClass
 from tests.features.regions.near_rig import Near, NearRig, neighbour, spread
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import FakeWorkers
@@ -47,11 +47,11 @@ async def start(at: Near) -> str:
 
 async def read(reading: Awaitable[T]) -> tuple[T, bool]:
     """The answer, and whether a replica has given it."""
-    before = visiting.set(visit := Visit(is_near=True))
+    before = current_regional_request.set(visit := RegionalRequest(is_near=True))
     try:
         return await reading, visit.freshness is not None
     finally:
-        visiting.reset(before)
+        current_regional_request.reset(before)
 
 
 async def status_at(node: Near, id: str, **how: Any) -> tuple[str, bool]:
@@ -76,7 +76,7 @@ async def test_a_replica_that_lacks_what_was_done_through_this_node_or_anywhere_
     await rig.caught_up()
     assert await status_at(rig["b2"], old) == ("queued", True)
     rig.starve("b1")
-    await rig["b2"].engine.ask(Cancel(old))
+    await rig["b2"].engine.call_leader(CancelExecution(old))
     assert await status_at(rig["b2"], old) == ("cancelled", False)
     assert await status_at(rig["b1"], await start(rig["a1"])) == ("queued", False)
     with pytest.raises(NotFound):
@@ -95,11 +95,11 @@ async def test_a_replica_that_lags_is_left_also_by_those_who_wait_there(rig: Nea
     assert replica is not None
     await until(lambda: bool(replica._watchers and replica._followers))
     rig.starve("b1")
-    await rig["a1"].engine.ask(Cancel(id))
+    await rig["a1"].engine.call_leader(CancelExecution(id))
     status, (seen, _) = await waiting
     assert status == ("cancelled", False)
     assert (seen[-1], len(seen)) == ("execution_cancelled", len(set(seen)))
-    page, is_near = await read(rig["b1"].engine.ask(ListExecutions()))
+    page, is_near = await read(rig["b1"].engine.call_leader(ListExecutions()))
     assert (page.items[0].status, is_near) == ("cancelled", False)
 
 
@@ -122,7 +122,7 @@ async def test_a_region_that_is_cut_off_reads_but_not_what_it_knows_to_have_chan
     changed, other = await start(rig["a1"]), await start(rig["a1"])
     await rig.caught_up()
     rig.starve("b1")
-    await rig["b2"].engine.ask(Cancel(changed))
+    await rig["b2"].engine.call_leader(CancelExecution(changed))
     rig.cut("b")
     assert await status_at(rig["b2"], other) == ("queued", True)
     with pytest.raises(Unavailable, check=transcribed()):
@@ -132,7 +132,7 @@ async def test_a_region_that_is_cut_off_reads_but_not_what_it_knows_to_have_chan
     with pytest.raises(Unavailable, check=transcribed()):
         await status_at(rig["b1"], await start(rig["a1"]))
     with pytest.raises(Unavailable, match="reaches 1 of 3 voters"):
-        await read(rig["b1"].engine.ask(Cancel(other)))
+        await read(rig["b1"].engine.call_leader(CancelExecution(other)))
 
 
 async def test_a_cut_off_region_with_old_access_data_serves_only_the_nodes_own_user(rig: NearRig) -> None:
@@ -154,20 +154,20 @@ class Seen:
         self.up = {"a2", "b1", "b2", "w1"}
         self.unconfirmed_s = 0.0
         self.watch = LeaderWatch()
-        settings = VicinitySettings(look_s=0.001)
-        self.vicinity = vicinity = Vicinity(
+        settings = CutOffSettings(look_s=0.001)
+        self.vicinity = vicinity = RegionTopology(
             node_id="a1", region=region, watch=self.watch, mesh=self, distances=self, settings=settings
         )
-        vicinity._begun_at -= 60.0
+        vicinity._started_at -= 60.0
         vicinity.unconfirmed_s = lambda: self.unconfirmed_s
         vicinity.voters = lambda: frozenset({"a1", "a2", "b1", "b2", "w1"} if votes else ())
 
     def hear(self, *names: str, **how: Any) -> Seen:
         for name in names or sorted(self.up):
-            self.vicinity.heard_of(neighbour(name, **how))
+            self.vicinity.on_peer_changed(neighbour(name, **how))
         return self
 
-    def is_up(self, peer: str, cls: LinkClass) -> bool:
+    def is_up(self, peer: str, cls: TrafficClass) -> bool:
         return peer in self.up
 
     def to_member(self, node_id: str) -> None:
@@ -215,10 +215,10 @@ async def test_what_is_under_way_at_a_cut_is_in_doubt_and_what_waits_to_leave_is
 
 async def test_the_region_that_is_named_is_the_leaders_and_never_a_witness_or_one_that_was_down() -> None:
     seen = Seen().hear("a2", "b1", "b2", "c1", "w1")
-    assert seen.vicinity.elsewhere() == ("b", ["https://b1:7410", "https://b2:7410"])
+    assert seen.vicinity.failover_region() == ("b", ["https://b1:7410", "https://b2:7410"])
     seen.hear("b1", "b2", state="dead")
-    assert seen.vicinity.elsewhere() == ("c", ["https://c1:7410"])
+    assert seen.vicinity.failover_region() == ("c", ["https://c1:7410"])
     seen.hear("b1", "b2").watch.set("c1", 1)
     seen.unconfirmed_s = 60.0
-    assert seen.hear("b1", "b2", "c1", state="dead").vicinity.elsewhere() == ("c", ["https://c1:7410"])
-    assert Seen().hear("a2", "w1", "b/../x").vicinity.elsewhere() is None
+    assert seen.hear("b1", "b2", "c1", state="dead").vicinity.failover_region() == ("c", ["https://c1:7410"])
+    assert Seen().hear("a2", "w1", "b/../x").vicinity.failover_region() is None

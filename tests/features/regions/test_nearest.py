@@ -8,20 +8,20 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.leader.ahead import Window
-from node.coordinator.leader.lanes import Claim
-from node.coordinator.leader.nearest import HOLD_S_MAX, Spread
-from node.coordinator.leader.scheduler import Scheduler, key_of, labels_of
-from node.coordinator.leader.workers import Worker
-from node.coordinator.state.effects import Ready
+from node.coordinator.leader.scheduling.lanes import LaneClaim
+from node.coordinator.leader.scheduling.prefetch import PrefetchWindow
+from node.coordinator.leader.scheduling.region_selection import HOLD_S_MAX, MultiRegionContext
+from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.state import Attempt
-from node.offer import Offer
+from node.language.messages import ResourceSize
+from node.language.policies.policy import parse_policy
+from node.language.policies.regions import REGION
+from node.language.policies.resources import GIB
+from node.resource_offer import ResourceOffer
 from tests.unit.coordinator.plans import Machine, chain
 from tests.unit.coordinator.test_scheduler import Nowhere
-from workflow.messages import Size
-from workflow.policy import parse_policy
-from workflow.regions import REGION
-from workflow.resources import GIB
 
 WAYS_S = {"farthest": 0.2, "far": 0.08, "home": 0.0}
 AHEAD_S = 0.05
@@ -32,11 +32,11 @@ class World:
 
     def __init__(self, *, slots: int = 2, credits: int = 1000, regions: Any = WAYS_S) -> None:
         self.scheduler = scheduler = Scheduler()
-        scheduler.spread = Spread(scheduler.workers, scheduler, AHEAD_S)
+        scheduler.multi_region = MultiRegionContext(scheduler.workers, scheduler, AHEAD_S)
         for region in regions:
-            window = Window(slots, AHEAD_S)
+            window = PrefetchWindow(slots, AHEAD_S)
             worker = Worker(region, Nowhere(), credits, None, {REGION: region}, window)
-            worker.slots, worker.offer = slots, Offer(Size(2000, 4 * GIB), 4 * GIB)
+            worker.slots, worker.offer = slots, ResourceOffer(ResourceSize(2000, 4 * GIB), 4 * GIB)
             worker.way_s = window.way_s = WAYS_S[region]
             scheduler.add_worker(worker)
         plan = chain(1)
@@ -45,14 +45,16 @@ class World:
         self.program = machine.state.definitions[plan.hash].program
         self._number = 0
 
-    def push(self, count: int, policy: Any = None, *, now: float = 0.0, claim: Claim | None = None) -> None:
+    def push(
+        self, count: int, policy: Any = None, *, now: float = 0.0, claim: LaneClaim | None = None
+    ) -> None:
         labels = labels_of(parse_policy(policy or {}).labels)
         for _ in range(count):
             self._number += 1
             attempt = Attempt(0, self._number, since=now)
             scope = type(self._x)(**{name: getattr(self._x, name) for name in self._x.__struct_fields__})
             scope.attempts = {0: attempt}
-            ready = Ready(scope, scope, attempt, self._number, self.program)
+            ready = ReadyAttempt(scope, scope, attempt, self._number, self.program)
             self.scheduler.push(ready, "default", 5, labels=labels, claim=claim)
 
     def given(self, count: int, policy: Any = None, *, now: float = 0.0) -> dict[str, int]:
@@ -87,17 +89,17 @@ def test_a_wished_label_weighs_more_than_distance_and_less_than_a_preferred_regi
 
 def test_a_short_task_waits_for_a_near_window_but_not_for_long_and_not_behind_many() -> None:
     world = World(regions=["farthest", "home"])
-    world.program.ran(0, 0.001)
+    world.program.record_duration(0, 0.001)
     assert world.given(20) == {"home": 16}
-    assert world.scheduler.spread.has_held_back
+    assert world.scheduler.multi_region.has_held_back
     assert world.given(0, now=0.3) == {"farthest": 4}, "what home has is overdue"
 
     world = World(regions=["farthest", "home"])
-    world.program.ran(0, 0.001)
+    world.program.record_duration(0, 0.001)
     assert world.given(1000) == {"home": 16, "farthest": 16}
 
     world = World(regions=["farthest", "home"])
-    world.program.ran(0, 0.001)
+    world.program.record_duration(0, 0.001)
     world.given(16)
     world.push(1, now=-HOLD_S_MAX - 0.1)
     assert world.given(0) == {"farthest": 1}
@@ -106,18 +108,18 @@ def test_a_short_task_waits_for_a_near_window_but_not_for_long_and_not_behind_ma
 def test_one_long_task_keeps_one_slot_and_the_short_ones_stay_beside_it() -> None:
     world = World()
     assert world.given(1) == {"home": 1}
-    world.program.ran(0, 0.001)
+    world.program.record_duration(0, 0.001)
     assert world.given(10) == {"home": 10}
 
 
 def test_tasks_that_only_await_stay_at_home_until_its_window_is_full() -> None:
     world = World()
-    world.program.ran(0, 2.0, is_io=True)
+    world.program.record_duration(0, 2.0, is_io=True)
     assert world.given(20) == {"home": 16, "far": 4}
 
 
 def test_steps_with_resources_follow_the_same_order() -> None:
-    world, claim = World(), Claim(Size(2000, GIB), "")
+    world, claim = World(), LaneClaim(ResourceSize(2000, GIB), "")
     world.push(1, {"prefer": ["farthest"]}, claim=claim)
     world.push(2, claim=claim)
     assert [worker.id for worker, _ in world.scheduler.assign_sized(0.0)[0]] == ["farthest", "home", "far"]
@@ -128,7 +130,7 @@ def test_a_hedge_goes_to_the_nearest_other_worker() -> None:
     world.given(1)
     world.scheduler.workers["far"].capacity = 1
     [key] = world.scheduler.running_keys()
-    assert world.scheduler.another_for(key, "default", ()).id == "far"
+    assert world.scheduler.hedge_worker_for(key, "default", ()).id == "far"
 
 
 def worked(world: World, task_s: float, seconds: float, *, waiting: int) -> Counter[str]:
@@ -145,10 +147,10 @@ def worked(world: World, task_s: float, seconds: float, *, waiting: int) -> Coun
                 heapq.heappush(reports, (ends + worker.way_s / 2, worker.id, key_of(ready)))
         now, id, key = heapq.heappop(reports)
         worker = scheduler.workers[id]
-        handed_at, under_way = worker.handed[key][0], len(worker.running)
+        handed_at, under_way = worker.dispatched[key][0], len(worker.running)
         scheduler.release(id, key)
-        world.program.ran(0, task_s)
-        worker.window.ended(now - handed_at - task_s, task_s, handed_at, under_way, now)
+        world.program.record_duration(0, task_s)
+        worker.window.on_attempt_ended(now - handed_at - task_s, task_s, handed_at, under_way, now)
         done[id] += now > seconds / 2
     return +done
 

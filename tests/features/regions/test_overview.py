@@ -14,31 +14,31 @@ import msgspec
 import pytest
 from msgspec.structs import replace as changed
 
-from cli import region_lines as lines
-from cli.health import Facts, examine
-from node.cluster.shortfall import Outlook
-from node.coordinator.state.regions import Drained
-from node.coordinator.state.regions import Drill as DrillRow
+from cli.doctor.cluster_checks import HealthFacts, examine
+from cli.regions import output as lines
+from node.cluster.regions.resilience_report import ResilienceReport
+from node.coordinator.state.auth.target_versions import version_of
+from node.coordinator.state.cluster.regions import Drill as DrillRow
+from node.coordinator.state.cluster.regions import RegionDrain
 from node.coordinator.state.state import State
-from node.coordinator.state.versions import version_of
-from node.features.regions.draining import DrainView
-from node.features.regions.drills.viewing import DrillView
-from node.features.regions.overview.picture import Seen, Stand, picture_of
+from node.features.regions.drain_status import RegionDrainView
+from node.features.regions.drills.views import DrillView
 from node.features.regions.overview.render import regions_object
+from node.features.regions.overview.summary import RegionNode, RegionObservations, build_overview
 from node.sites import MAY_BE_CUT_OFF, Site
 from tests.transcripts import transcribed
-from thaiyyal import regions as client_regions
-from thaiyyal.cluster import Cluster, Member
+from thaiyyal.api import regions as client_regions
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.api.regions import RegionCalls, RegionsOverview
 from thaiyyal.errors import ApiError, Unreachable
-from thaiyyal.regions import RegionCalls, Regions
 
 NOW = 1_800_000_000.0
 STANDS = [
-    *(Stand(f"eu{n}", Site("eu-west"), True, n < 2) for n in range(4)),
-    *(Stand(f"us{n}", Site("us-east"), True, n < 2) for n in range(4)),
-    Stand("ap0", Site("ap-south", is_witness=True), True, True),
+    *(RegionNode(f"eu{n}", Site("eu-west"), True, n < 2) for n in range(4)),
+    *(RegionNode(f"us{n}", Site("us-east"), True, n < 2) for n in range(4)),
+    RegionNode("ap0", Site("ap-south", is_witness=True), True, True),
 ]
-SEEN = Seen(
+SEEN = RegionObservations(
     leader_id="eu0",
     round_trips_s={
         "eu-west": {"us-east": 0.081, "ap-south": 0.152},
@@ -48,11 +48,13 @@ SEEN = Seen(
     commit_s=0.084,
     tasks_per_s={"eu-west": 1204.2, "us-east": 980.0},
 )
-WELL = Outlook(survives=True, fatal=[], missing=[], home="eu-west", home_reason="", warnings=[], plans=[])
+WELL = ResilienceReport(
+    survives=True, fatal=[], missing=[], home="eu-west", home_reason="", warnings=[], plans=[]
+)
 WITHOUT_US = changed(WELL, survives=False, fatal=["ap-south", "eu-west"], missing=["start us0 and us1 again"])
 
 
-def down(*regions: str) -> list[Stand]:
+def down(*regions: str) -> list[RegionNode]:
     return [each._replace(is_up=each.site.region not in regions) for each in STANDS]
 
 
@@ -63,9 +65,12 @@ def drill(phase: Any, detail: str = "") -> DrillView:
 
 
 def answer(
-    stands: Sequence[Stand] = STANDS, seen: Seen = SEEN, outlook: Outlook | None = WELL, here: str = "eu-west"
+    stands: Sequence[RegionNode] = STANDS,
+    seen: RegionObservations = SEEN,
+    outlook: ResilienceReport | None = WELL,
+    here: str = "eu-west",
 ) -> Any:
-    document = regions_object(picture_of(stands, seen, outlook, here=here), seen)
+    document = regions_object(build_overview(stands, seen, outlook, here=here), seen)
     return json.loads(msgspec.json.encode(document | {"answered_in": here}))
 
 
@@ -82,7 +87,7 @@ class Answers:
         return found
 
 
-async def view(*given: Any, **named: Any) -> Regions:
+async def view(*given: Any, **named: Any) -> RegionsOverview:
     return await RegionCalls(Answers(answer(*given, **named))).view()
 
 
@@ -100,11 +105,11 @@ async def test_the_table_has_a_row_and_a_column_for_each_region() -> None:
 @pytest.mark.parametrize(("chars", "heading"), [(8, "ROUND TRIP  "), (32, "ROUND TRIP, MS")])
 async def test_seven_regions_fit_80_columns_with_their_whole_names(chars: int, heading: str) -> None:
     names = [str(n).rjust(chars, "r") for n in range(7)]
-    stands = [Stand(f"{name}{n}", Site(name, n == 1), n != 2, True) for name in names for n in range(3)]
+    stands = [RegionNode(f"{name}{n}", Site(name, n == 1), n != 2, True) for name in names for n in range(3)]
     trips: dict[str, dict[str, float]] = {name: {} for name in names}
     for one, other in permutations(names, 2):
         trips[one][other] = 1.234 if chars == 32 else 0.234
-    seen = Seen(stands[0].id, trips, tasks_per_s=dict.fromkeys(names, 123_456.0))
+    seen = RegionObservations(stands[0].id, trips, tasks_per_s=dict.fromkeys(names, 123_456.0))
     table = lines.table_lines((await view(stands, seen)).regions, 80)
     assert max(map(len, table)) <= 80
     assert table[1].split() == [names[0], "2/3", "2/3", "(1", "witness)", "yes", "123,456"]
@@ -113,9 +118,9 @@ async def test_seven_regions_fit_80_columns_with_their_whole_names(chars: int, h
 
 
 async def test_nodes_that_name_no_region_are_no_region_until_another_names_one() -> None:
-    alone = [Stand("a", Site(), True, True)]
-    assert (await view(alone, Seen("a"), None)).regions == ()
-    mixed = await view([*alone, Stand("b", Site("eu"), True, True)], Seen("a"), None)
+    alone = [RegionNode("a", Site(), True, True)]
+    assert (await view(alone, RegionObservations("a"), None)).regions == ()
+    mixed = await view([*alone, RegionNode("b", Site("eu"), True, True)], RegionObservations("a"), None)
     assert [line.split("  ")[0] for line in lines.table_lines(mixed.regions, 80)] == [
         "REGION",
         "eu",
@@ -125,13 +130,13 @@ async def test_nodes_that_name_no_region_are_no_region_until_another_names_one()
 
 
 async def test_a_region_that_is_cut_off_says_what_it_sees_and_judges_nothing() -> None:
-    found = await view(down("eu-west", "ap-south"), Seen(), None, here="us-east")
+    found = await view(down("eu-west", "ap-south"), RegionObservations(), None, here="us-east")
     assert (found.survives_any_loss, found.commit_ms, lines.remarks(found)) == (None, None, [])
     assert found.verdict == (transcribed("us-east", "eu-west", "ap-south"))
 
 
 async def test_a_drained_region_that_is_stopped_is_not_called_lost() -> None:
-    drain = DrainView("us-east", True, NOW, "ann", True)
+    drain = RegionDrainView("us-east", True, NOW, "ann", True)
     found = await view(down("us-east"), changed(SEEN, drains=[drain]), WITHOUT_US)
     assert lines.status_line(found) == transcribed("· us-east")
     assert "\n".join(lines.remarks(found)) == transcribed("us-east")
@@ -146,7 +151,10 @@ async def test_nobody_is_told_how_to_end_a_drill_that_is_ending() -> None:
 
 
 async def told(
-    stands: Sequence[Stand] = STANDS, seen: Seen = SEEN, outlook: Outlook = WELL, **status: Any
+    stands: Sequence[RegionNode] = STANDS,
+    seen: RegionObservations = SEEN,
+    outlook: ResilienceReport = WELL,
+    **status: Any,
 ) -> dict[str, Any]:
     """The warnings about regions, voters and nodes."""
     members = [
@@ -159,7 +167,7 @@ async def told(
     ]
     live = sum(bool(each.votes and each.is_up) for each in stands)
     cluster = Cluster("c", seen.leader_id, 1, 5, live, 5, live - 3, 9, 9, 1, 1, 0, 0, 0, 0, 8, "")
-    facts = Facts(
+    facts = HealthFacts(
         status={"ready": True, **status},
         cluster=cluster,
         members=members,
@@ -200,14 +208,14 @@ async def test_doctor_names_the_drill_for_which_tasks_wait(region: str) -> None:
 
 
 async def test_doctor_without_a_leader_warns_of_a_second_cluster_before_it_names_a_recovery() -> None:
-    found = await told(down("us-east", "ap-south"), Seen())
+    found = await told(down("us-east", "ap-south"), RegionObservations())
     assert found["leader"].what_to_do.startswith(MAY_BE_CUT_OFF)
     alike = [each._replace(site=Site()) for each in down("us-east", "ap-south")]
-    assert (await told(alike, Seen()))["leader"].what_to_do == transcribed()
+    assert (await told(alike, RegionObservations()))["leader"].what_to_do == transcribed()
 
 
 async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
-    found = await told(down("eu-west", "ap-south"), Seen(is_silent=True))
+    found = await told(down("eu-west", "ap-south"), RegionObservations(is_silent=True))
     assert found.keys() == {"regions"}
     assert found["regions"].text == transcribed()
 
@@ -218,17 +226,17 @@ async def test_doctor_at_a_silent_node_does_not_advise_a_recovery() -> None:
 async def test_doctor_warns_of_a_drain_that_is_old_or_holds_steps(
     hours: int, waiting: int, says: Any
 ) -> None:
-    drain = DrainView("us-east", True, NOW - hours * 3600, "ann", True, False, 0, waiting)
+    drain = RegionDrainView("us-east", True, NOW - hours * 3600, "ann", True, False, 0, waiting)
     found = await told(seen=changed(SEEN, drains=[drain]))
     assert found["drain"].text == says if says else found == {}
 
 
 async def test_doctor_warns_of_nodes_without_a_region_and_of_all_that_is_wrong_with_home() -> None:
-    assert (await told([*STANDS, Stand("x", Site(), True, False)]))["no region"].text == transcribed("x")
+    assert (await told([*STANDS, RegionNode("x", Site(), True, False)]))["no region"].text == transcribed("x")
     assert (await told(outlook=changed(WELL, warnings=["they disagree"])))["home"].text == "they disagree"
     away = changed(SEEN, leader_id="us0")
     assert (await told(seen=away))["home"].text == transcribed("us-east", "eu-west")
-    drain = DrainView("eu-west", True, NOW)
+    drain = RegionDrainView("eu-west", True, NOW)
     assert await told(seen=changed(away, drains=[drain])) == {}
 
 
@@ -242,7 +250,7 @@ def with_drill(phase: str, detail: str = "", *, leader_id: str | None = "eu0") -
 async def test_a_drill_is_followed_through_the_silence_of_the_node_that_is_asked(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(client_regions, "_LOOK_S", 0.0)
+    monkeypatch.setattr(client_regions, "_POLL_S", 0.0)
     calls = RegionCalls(
         Answers(
             with_drill("preparing"),
@@ -261,8 +269,8 @@ async def test_a_drill_is_followed_through_the_silence_of_the_node_that_is_asked
 async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(client_regions, "_LOOK_S", 0.0)
-    monkeypatch.setattr(client_regions, "_unheard_s_max", -11.0)
+    monkeypatch.setattr(client_regions, "_POLL_S", 0.0)
+    monkeypatch.setattr(client_regions, "_leader_silence_s_max", -11.0)
     calls = RegionCalls(Answers(with_drill("silent", leader_id=None)))
     with pytest.raises(Unreachable, check=transcribed()):
         [each async for each in calls.follow((await calls.view()).drills[0])]
@@ -271,9 +279,9 @@ async def test_following_ends_when_no_leader_is_heard_long_after_the_drill(
 def test_a_call_that_waits_for_agreement_is_void_once_its_region_was_drained_or_drilled() -> None:
     state, request = State(), SimpleNamespace(row=("regions", "us-east"), thing="cluster")
     versions = [version_of(state, "default", request)]
-    state.regions.put_drained("eu-west", Drained(NOW))
+    state.regions.put_drained("eu-west", RegionDrain(NOW))
     assert [version_of(state, "default", request)] == versions == [""]
-    state.regions.put_drained("us-east", Drained(NOW))
+    state.regions.put_drained("us-east", RegionDrain(NOW))
     versions.append(version_of(state, "default", request))
     state.regions.put_drill(DrillRow(1, "us-east", 10.0, "ann", NOW, "eu0", (), ()))
     assert len({*versions, version_of(state, "default", request)}) == 3

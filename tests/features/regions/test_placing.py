@@ -13,15 +13,19 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from node.api.render import execution_json
-from node.cluster.questions import Change, answer_reader
-from node.coordinator.leader.views import nobody_runs, view_of
-from node.coordinator.state import waited
+from node.api.responses.render import execution_json
+from node.cluster.rpc.queries import Mutation, response_decoder
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.state.executions import region_latency
+from node.coordinator.state.executions.region_latency import region_wait_in
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.waited import waited_in
-from node.features.queues.questions import GetDemand, ListQueues, PauseQueue
+from node.features.queues.queries import GetQueueDemand, ListQueues, SetQueuePaused
 from node.features.regions import state as rows
-from node.features.schedules.triggers.board import Needs, nodes_for
+from node.features.triggers.message_triggers.leader_state import ConsumerRequirements, eligible_nodes
+from node.language import codec
+from node.language.messages import REGION_WAIT_METER, ControlPlan, Task, Usage
+from node.language.policies.policy import parse_policy
+from node.language.policies.regions import REGION
 from raft.errors import Overloaded
 from tests.features.regions.drill_rig import PLANS as DRILL_PLANS
 from tests.features.regions.drill_rig import world_of
@@ -29,10 +33,6 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import Cluster, cluster_of, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, spawns, waits
-from workflow import codec
-from workflow.messages import WAITED, ControlPlan, Task, Usage
-from workflow.policy import parse_policy
-from workflow.regions import REGION
 
 EAST = parse_policy({"region": "us-east"})
 PLANS = {
@@ -71,7 +71,7 @@ async def spread(
         cluster.add_worker("east", labels={REGION: "us-east"}, connected=False)
         await cluster.admit("east")
         for id, node in cluster.nodes.items():
-            node.coordinator.leader.placing.ways = Ways()
+            node.coordinator.leader.placement.latencies = Ways()
             node.info = replace(node.info, labels={REGION: "eu-west"})
             node.restart()
             cluster.connect(id)
@@ -98,9 +98,9 @@ async def why(cluster: Cluster, id: str) -> Any:
 
 async def as_sent(cluster: Cluster, question: Any) -> tuple[list[int], Any]:
     """(how many fields each view of the answer travels with, the answer as another node reads it)."""
-    in_doubt = [False] if isinstance(question, Change) else []
-    sent = msgpack.encode(await question.answer(cluster.coordinator, *in_doubt))
-    return [len(view) for view in msgpack.decode(sent)], answer_reader(type(question))(sent)
+    in_doubt = [False] if isinstance(question, Mutation) else []
+    sent = msgpack.encode(await question.execute(cluster.coordinator, *in_doubt))
+    return [len(view) for view in msgpack.decode(sent)], response_decoder(type(question))(sent)
 
 
 def finish(cluster: Cluster, name: str) -> None:
@@ -120,11 +120,15 @@ async def test_a_step_waits_for_its_region_while_other_nodes_are_free_and_why_sa
         assert "--region us-east" in reason.to_change
 
         leader = cluster.coordinator.leader
-        for question in (ListQueues(), GetDemand(), PauseQueue("other")):
+        for question in (ListQueues(), GetQueueDemand(), SetQueuePaused("other")):
             _, views = await as_sent(cluster, question)
             assert [view.by_region for view in views if view.name == "default"] == [{"us-east": 1}]
         [shown] = cluster.remote.stats()["waiting_reasons"]
-        assert (shown["labels"], shown["region"], leader.placing.waiting_for("us-east")) == ({}, "us-east", 1)
+        assert (shown["labels"], shown["region"], leader.placement.waiting_for("us-east")) == (
+            {},
+            "us-east",
+            1,
+        )
         assert cluster.where(await started(cluster, "wish")) in (["v1"], ["v2"])
 
 
@@ -170,16 +174,16 @@ async def test_a_drained_region_ends_what_it_has_and_gets_no_more_whoever_leads(
 @virtual
 async def test_readers_of_triggers_leave_a_drained_region(tmp_path: Path) -> None:
     async with spread(tmp_path) as cluster:
-        leader, needs = cluster.coordinator, Needs("default", "acme==1", "default", (), ())
+        leader, needs = cluster.coordinator, ConsumerRequirements("default", "acme==1", "default", (), ())
         workers = leader.leader.scheduler.workers
         workers["east"].packages = workers["v2"].packages = {"acme==1": ""}
-        assert nodes_for(leader, needs) == ("east", "v2")
+        assert eligible_nodes(leader, needs) == ("east", "v2")
         await leader.propose(rows.DrainRegion("us-east", True, ""))
-        assert nodes_for(leader, needs) == ("v2",)
+        assert eligible_nodes(leader, needs) == ("v2",)
 
 
 async def drill(cluster: Cluster) -> None:
-    await cluster.coordinator.propose(rows.BeginDrill("us-east", 60.0, "ada", "v1", ("v1", "v2"), (), "once"))
+    await cluster.coordinator.propose(rows.StartDrill("us-east", 60.0, "ada", "v1", ("v1", "v2"), (), "once"))
 
 
 @pytest.mark.parametrize("write_window", [64, 0])
@@ -196,10 +200,10 @@ async def test_a_drill_keeps_writes_out_of_its_region_also_those_that_waited(tmp
         reason = await why(cluster, waiting)
         assert (reason.code, "drill us-east --end" in reason.to_change) == ("region_drill", True)
 
-        await cluster.coordinator.propose(rows.HoldWrites(1, "ending"))
+        await cluster.coordinator.propose(rows.SetDrillWritePause(1, "ending"))
         held = await started(cluster, "write")
         assert (await why(cluster, held)).text == transcribed()
-        await cluster.coordinator.propose(rows.WindUpDrill(1, "called_off", "enough"))
+        await cluster.coordinator.propose(rows.EndRegionIsolation(1, "called_off", "enough"))
         if cluster.coordinator.state.regions.drill is not None:
             await cluster.coordinator.propose(rows.EndDrill(1, ()))
         await cluster.until(lambda: cluster.where(waiting) == ["east"] and cluster.where(held))
@@ -214,7 +218,7 @@ async def test_members_that_are_silent_for_a_drill_leave_no_write_in_doubt(tmp_p
         waiting = await started(cluster, "east write")
         if is_drill:
             await drill(cluster)
-            await cluster.coordinator.propose(rows.FallSilent(1))
+            await cluster.coordinator.propose(rows.IsolateRegion(1))
         cluster.workers["east"].stop()
         cluster.elect("v2")
         await asyncio.sleep(5)
@@ -272,7 +276,7 @@ def behaving(*plans: ControlPlan, child: str = "") -> Any:
                 result = waits(plan, task.segment, "child", data=codec.encode({"workflow_id": child}))
         elif task.resume is None and segment.body is not None:
             result = spawns(plan, task.segment, [b"\x01"] * 6, at_once=2)
-        return replace(result, timings={}, usage=Usage(1, meters=(("sms", 1.0), (WAITED, 5e6))))
+        return replace(result, timings={}, usage=Usage(1, meters=(("sms", 1.0), (REGION_WAIT_METER, 5e6))))
 
     return behave
 
@@ -301,12 +305,14 @@ async def test_of_a_long_journal_only_what_is_new_is_read(tmp_path, monkeypatch,
         x = cluster.coordinator.state.executions[id]
         await cluster.ended(id)
     parts = [replace(x, journal=x.journal[:length]) for length in range(2, len(x.journal) + 1)]
-    whole = [waited.waited_us(part, plan) for part in parts]
+    whole = [region_latency.total_region_wait_us(part, plan) for part in parts]
     assert bool(whole[-1]) == is_spread
-    monkeypatch.setattr(waited, "_LONG", 1)
-    assert [waited.waited_us(part, plan) for part in parts[::-1] + parts] == whole[::-1] + whole
+    monkeypatch.setattr(region_latency, "_LONG_JOURNAL", 1)
+    assert [region_latency.total_region_wait_us(part, plan) for part in parts[::-1] + parts] == whole[
+        ::-1
+    ] + whole
     x.journal[:-1] = [None] * (len(x.journal) - 1)
-    assert waited.waited_us(x, plan) == whole[-1]
+    assert region_latency.total_region_wait_us(x, plan) == whole[-1]
 
 
 @virtual
@@ -337,7 +343,7 @@ async def test_the_wait_outlives_a_leader_is_alike_on_replicas_and_is_no_meter(t
         id = await cluster.start()
         await asyncio.sleep(5.5 * COMMIT_S)
         live = [node.coordinator.state.executions[id] for node in cluster.nodes.values()]
-        [so_far] = {waited_in(view_of(x, TEN, nobody_runs).usage) for x in live}
+        [so_far] = {region_wait_in(view_of(x, TEN, nobody_runs).usage) for x in live}
         assert 0 < so_far < 10 * COMMIT_S * 1e6
         cluster.elect("v2")
         assert await waited_s(cluster, id) == pytest.approx(10 * COMMIT_S, rel=0.01)
@@ -353,8 +359,8 @@ async def test_without_regions_nothing_is_told_whatever_a_runner_claims(tmp_path
         await cluster.coordinator.raise_level()
         view = await cluster.ended(await cluster.start())
         assert (view.usage, b"regions" in execution_json(view)) == (None, False)
-        assert cluster.coordinator.leader.scheduler.spread is None
+        assert cluster.coordinator.leader.scheduler.multi_region is None
         await asyncio.sleep(1)
-        for question, fields in ((PauseQueue("default"), 11), (ListQueues(), 11), (GetDemand(), 9)):
+        for question, fields in ((SetQueuePaused("default"), 11), (ListQueues(), 11), (GetQueueDemand(), 9)):
             counts, views = await as_sent(cluster, question)
             assert (set(counts), views[0].by_region) == ({fields}, {})

@@ -10,26 +10,26 @@ import jsonschema
 import pytest
 
 from node.errors import Conflict, Unavailable
-from node.features.checks.obstacles import Obstacles
-from node.features.checks.questions import Situation, Taker
-from node.features.migrations.bridge import bridge_of
-from node.features.optimizing.patches import patched, set_field
-from node.worker.means import Means
+from node.features.editor.test_runs.planning.context import ResolutionContext
+from node.features.editor.test_runs.planning.derive import derive_test_run
+from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow
+from node.features.optimizer.patches import apply_edits, set_field
+from node.features.workflows.migrations.version_diff import diff_plans
+from node.features.workflows.validation.obstacles import ObstacleChecker
+from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
+from node.language.analysis.lint import lint_workflow
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import Plan, compile_plan
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.policies.placement import to_policy_fields
+from node.language.policies.regions import REGION
+from node.language.policies.schema import policy_schema, workflow_policy_schema
+from node.language.steps.registry import LEVEL1
+from node.language.versions.difference import diff_definitions
+from node.worker.capabilities import WorkerCapabilities
 from tests.level2_rig import level2
 from tests.transcripts import Transcribed, transcribed
-from workflow.definition import LoadError
-from workflow.findings import findings
-from workflow.node_labels import stand_in
-from workflow.payload import load
-from workflow.placing import as_written
-from workflow.plan import Plan, compile_plan
-from workflow.policy_schema import limits_schema, policy_schema
-from workflow.regions import REGION
-from workflow.steps.registry import LEVEL1
-from workflow.trials.asked import Asked
-from workflow.trials.derive import derive
-from workflow.trials.drawing import Drawing
-from workflow.versions.difference import difference
 
 EAST, BOTH = {"region": "us-east"}, {"prefer": ["us-east", "eu-west"]}
 LEVELS = pytest.mark.parametrize("level", [1, 2])
@@ -53,7 +53,7 @@ def plan_of(drawn: Any) -> Plan:
 
 
 def places(plan: Plan) -> list[dict[str, Any]]:
-    written = [as_written(segment.policy.labels if segment.policy else {}) for segment in plan.segments]
+    written = [to_policy_fields(segment.policy.labels if segment.policy else {}) for segment in plan.segments]
     return [{name: value for name, value in each.items() if value} for each in written]
 
 
@@ -63,7 +63,7 @@ def test_a_step_and_a_whole_workflow_take_either_and_the_schema_agrees(written: 
     assert places(plan_of(flow(written, None, level=level))) == [written, {}]
     assert places(plan_of(flow(None, whole=written))) == [written]
     jsonschema.validate(written, policy_schema())
-    jsonschema.validate(written, limits_schema())
+    jsonschema.validate(written, workflow_policy_schema())
 
 
 @LEVELS
@@ -111,11 +111,13 @@ def test_level_1_passes_over_those_of_a_workflow_whatever_they_are_and_warns(own
     drawn = flow({"region": "eu-west"}, None, whole=own, level=level)
     stored = load(json.dumps(drawn)).canonical
     assert places(plan_of(drawn)) == places(plan_of(stored)) == [{"region": "eu-west"}, {}]
-    warned = [each for each in findings(plan_of(drawn)) if each.path.startswith("policy.")]
+    warned = [each for each in lint_workflow(plan_of(drawn)) if each.path.startswith("policy.")]
     assert [(each.path, each.message) for each in warned] == [
         (f"policy.{name}", transcribed()) for name in own
     ]
-    trial = derive(Asked(drawing=Drawing(drawn, {}), now=datetime.now), "s1", "step").definition
+    trial = derive_test_run(
+        ResolutionContext(workflow=EditorWorkflow(drawn, {}), now=datetime.now), "s1", "step"
+    ).definition
     assert places(plan_of(trial))[-1] == {}
 
 
@@ -129,7 +131,7 @@ def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_la
     def segments(whole: Any) -> int:
         drawn = flow(None, None, whole=whole)
         drawn["nodes"][0] |= {"type": "task", "data": {"step": "own"}}
-        registry = {**LEVEL1, "own": stand_in("own", "pure")}
+        registry = {**LEVEL1, "own": placeholder_step_type("own", "pure")}
         return len(compile_plan(load(json.dumps(drawn), registry=registry, for_others=True)).segments)
 
     assert [segments(whole) for whole in (None, EAST, {"labels": {"code": "1"}})] == [1, 1, 2]
@@ -137,20 +139,25 @@ def test_the_region_of_a_workflow_does_not_cut_its_python_steps_apart_as_node_la
 
 def test_an_execution_may_move_to_a_version_that_runs_a_step_elsewhere() -> None:
     old, new = plan_of(flow(EAST)), plan_of(flow(BOTH))
-    assert {each.field for each in difference(flow(EAST), flow(BOTH))} == {"policy.region", "policy.prefer"}
-    assert bridge_of(old, new).changed == []
+    assert {each.field for each in diff_definitions(flow(EAST), flow(BOTH))} == {
+        "policy.region",
+        "policy.prefer",
+    }
+    assert diff_plans(old, new).changed == []
 
 
 @LEVELS
 def test_a_trial_runs_where_its_step_would(level: int) -> None:
     for drawn in (flow(EAST, level=level), flow(None, whole=EAST)):
-        trial = derive(Asked(drawing=Drawing(drawn, {}), now=datetime.now), "s0", "step").definition
+        trial = derive_test_run(
+            ResolutionContext(workflow=EditorWorkflow(drawn, {}), now=datetime.now), "s0", "step"
+        ).definition
         assert REGION not in json.dumps(trial)
         assert places(plan_of(trial))[-1] == EAST
 
 
 def test_a_patch_of_the_optimiser_leaves_the_region() -> None:
-    changed = patched(json.dumps(flow(EAST)).encode(), [set_field("s0", "policy.timeout_s", 3)])
+    changed = apply_edits(json.dumps(flow(EAST)).encode(), [set_field("s0", "policy.timeout_s", 3)])
     assert places(plan_of(changed)) == [EAST]
 
 
@@ -163,27 +170,32 @@ async def test_below_feature_level_19_it_is_neither_started_nor_registered(drawn
         assert not it.engine.state.definitions
 
 
-def checked(drawn: Any, *, rests: bool = False) -> Obstacles:
-    takers = [Taker("n0", None, {REGION: "eu-west"}, 0), Taker("n1", None, {REGION: "us-east"}, 0, rests)]
+def checked(drawn: Any, *, rests: bool = False) -> ObstacleChecker:
+    takers = [
+        CandidateWorker("n0", None, {REGION: "eu-west"}, 0),
+        CandidateWorker("n1", None, {REGION: "us-east"}, 0, rests),
+    ]
     calm: Any = {"paused_queues": [], "secrets": {}, "sealed_by": [], "is_full": False, "levels": {}}
-    situation = Situation(takers=takers, means=[Means()], leader=takers[0], level=19, **calm)
-    return Obstacles(plan_of(drawn), situation, names_nodes=True)
+    situation = ClusterReadiness(
+        takers=takers, means=[WorkerCapabilities()], leader=takers[0], level=19, **calm
+    )
+    return ObstacleChecker(plan_of(drawn), situation, names_nodes=True)
 
 
 def test_a_check_before_the_start_names_the_regions_that_there_are() -> None:
-    assert checked(flow(EAST, BOTH)).found == checked(flow(None, whole=EAST)).found == []
+    assert checked(flow(EAST, BOTH)).obstacles == checked(flow(None, whole=EAST)).obstacles == []
     slip = {"region": "us-est"}
     for drawn, path in (
         (flow(slip), "nodes[0].policy.region"),
         (flow(None, {}, whole=slip), "policy.region"),
     ):
-        [found] = checked(drawn).found
+        [found] = checked(drawn).obstacles
         assert (found.code, found.path) == ("no_region", path)
         assert found.message == transcribed("us-est", "eu-west, us-east")
         assert found.advice == transcribed("us-east")
     wished = checked(flow({"prefer": ["mars", "us-east"]}))
-    assert (wished.found, [each.path for each in wished.warnings]) == ([], ["nodes[0].policy.prefer"])
-    [found] = checked(flow(EAST), rests=True).found
+    assert (wished.obstacles, [each.path for each in wished.warnings]) == ([], ["nodes[0].policy.prefer"])
+    [found] = checked(flow(EAST), rests=True).obstacles
     assert (found.code, found.advice) == ("workers_paused", transcribed("us-east"))
-    [found] = checked(flow(EAST | {"labels": {"zone": "a"}})).found
+    [found] = checked(flow(EAST | {"labels": {"zone": "a"}})).obstacles
     assert "--labels zone=a --region us-east" in found.advice

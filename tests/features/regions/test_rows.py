@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from node.caller import Caller
 from node.coordinator.run import commands as c
-from node.coordinator.state.audit_records import record_of
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.regions import DRAINED, DRILLS, HOME, Drained, Drill, Home, drills_kept_max
+from node.coordinator.state.audit.audit_records import record_of
+from node.coordinator.state.cluster.regions import (
+    DRAINED,
+    DRILLS,
+    HOME,
+    Drill,
+    HomeRegion,
+    RegionDrain,
+    drills_kept_max,
+)
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
 from node.features import schema
-from node.features.backup.state import BeginAgain
+from node.features.backup.state import ResumeAfterRestore
 from node.features.regions import state as r
 from node.sites import Site
 from tests.transcripts import transcribed
@@ -22,7 +30,7 @@ ANN = Caller("ann", "default", "admin", "token")
 def join(machine: Machine, id: str, site: Site, **more: object) -> None:
     m = member(id, labels=site.labels(), level=LEVEL, **more)
     if machine.state.membership.members:
-        machine.do(c.Admit(HASH, m))
+        machine.do(c.AdmitMember(HASH, m))
     machine.do(
         c.MemberUp(id, m.address, m.api_address, m.role, m.version, m.slots, m.queues, m.labels, LEVEL)
     )
@@ -42,22 +50,22 @@ def drain(region: str, on: bool = True) -> r.DrainRegion:
     return r.DrainRegion(region, on, "ann")
 
 
-def drill(region: str, operation: str = "") -> r.BeginDrill:
-    return r.BeginDrill(region, 10.0, "ann", "eu1", ("ap1", "eu1", "us1"), (), operation)
+def drill(region: str, operation: str = "") -> r.StartDrill:
+    return r.StartDrill(region, 10.0, "ann", "eu1", ("ap1", "eu1", "us1"), (), operation)
 
 
 def refused(machine: Machine, command: c.Command) -> str:
     revision = machine.state.regions.revision
     found = answer(machine, command)
-    assert isinstance(found, Refused), found
+    assert isinstance(found, CommandRefused), found
     assert machine.state.regions.revision == revision
     return f"{found.code}: {found.message}"
 
 
 def test_a_region_is_drained_since_the_first_time_also_for_nodes_that_join_later():
     machine = spread()
-    assert answer(machine, drain("eu")) == Drained(1000.0, "ann")
-    assert answer(machine, r.DrainRegion("eu", True, "bob"), after=5) == Drained(1000.0, "ann")
+    assert answer(machine, drain("eu")) == RegionDrain(1000.0, "ann")
+    assert answer(machine, r.DrainRegion("eu", True, "bob"), after=5) == RegionDrain(1000.0, "ann")
     join(machine, "eu2", Site("eu"))
     regions = machine.state.regions
     assert (regions.takes_tasks("eu"), regions.takes_writes("eu"), regions.takes_tasks("us")) == (
@@ -78,7 +86,7 @@ def test_undrain_leaves_the_drain_of_a_member_and_works_for_a_region_without_mem
 def test_of_two_drains_at_once_the_second_is_refused_as_a_witness_does_not_lead():
     machine = spread()
     first, second = machine.do(drain("eu"), drain("us")).answers
-    assert isinstance(first, Drained)
+    assert isinstance(first, RegionDrain)
     assert second.message == (transcribed("us", "eu"))
 
 
@@ -117,24 +125,24 @@ def test_a_drill_keeps_writes_from_its_region_and_from_all_while_the_leader_chan
     def after(command: c.Command) -> tuple[bool, bool, bool]:
         assert isinstance(answer(machine, command), Drill)
         assert regions.takes_tasks("eu")
-        return regions.takes_writes("eu"), regions.takes_writes("us"), regions.no_write_is_out
+        return regions.takes_writes("eu"), regions.takes_writes("us"), regions.no_writes_in_flight
 
     assert after(drill("eu")) == (False, True, False)
-    assert refused(machine, r.HoldWrites(1, "ended")) == transcribed()
-    assert after(r.HoldWrites(1, "ending")) == (False, False, False)
-    assert after(r.HoldWrites(1, "ended")) == (False, False, True)
-    assert after(r.FallSilent(1)) == (False, False, True)
-    assert after(r.NotePause(1, 1.5, "us1")) == (False, True, False)
-    assert after(r.WindUpDrill(1, "completed", "it lasted")) == (False, True, False)
+    assert refused(machine, r.SetDrillWritePause(1, "ended")) == transcribed()
+    assert after(r.SetDrillWritePause(1, "ending")) == (False, False, False)
+    assert after(r.SetDrillWritePause(1, "ended")) == (False, False, True)
+    assert after(r.IsolateRegion(1)) == (False, False, True)
+    assert after(r.RecordFailoverPause(1, 1.5, "us1")) == (False, True, False)
+    assert after(r.EndRegionIsolation(1, "completed", "it lasted")) == (False, True, False)
     assert after(r.EndDrill(1, ())) == (True, True, False)
 
 
 def test_a_step_of_a_drill_that_a_person_has_ended_meanwhile_changes_nothing():
     machine = spread()
     machine.do(drill("eu"), r.StopDrill("eu", "ann"), drill("eu"))
-    assert refused(machine, r.FallSilent(1)) == transcribed("1")
-    machine.do(r.FallSilent(2), r.StopDrill("eu", "ann"))
-    refused(machine, r.WindUpDrill(2, "completed", "it lasted"))
+    assert refused(machine, r.IsolateRegion(1)) == transcribed("1")
+    machine.do(r.IsolateRegion(2), r.StopDrill("eu", "ann"))
+    refused(machine, r.EndRegionIsolation(2, "completed", "it lasted"))
     assert answer(machine, r.StopDrill("eu", "bob")).reason == transcribed("ann")
 
 
@@ -168,13 +176,17 @@ def test_the_store_has_all_rows_and_a_backup_none():
     for table in (DRAINED, HOME, DRILLS):
         table.load(loaded, table.take(machine.state)[0])
     regions = loaded.regions
-    assert (regions.home, list(regions.drained), regions.drill.region) == (Home("us", 1000.0), ["ap"], "eu")
+    assert (regions.home, list(regions.drained), regions.drill.region) == (
+        HomeRegion("us", 1000.0),
+        ["ap"],
+        "eu",
+    )
 
 
 def test_a_cluster_that_is_recovered_from_one_voter_has_no_drain_no_home_and_no_drill():
     machine = spread()
-    machine.do(drain("ap"), c.SetHome("us"), drill("eu"), r.HoldWrites(1, "ending"))
-    machine.do(BeginAgain())
+    machine.do(drain("ap"), c.SetHome("us"), drill("eu"), r.SetDrillWritePause(1, "ending"))
+    machine.do(ResumeAfterRestore())
     regions = machine.state.regions
     assert (dict(regions.drained), regions.home.region, regions.takes_writes("eu")) == ({}, "", True)
     assert (regions.last_drill.outcome, regions.last_drill.phase) == ("called_off", "ended")

@@ -8,94 +8,96 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from gossip import Address, Gossip, Keyring, Settings, State
-from node.cluster.silence import Silence
+from gossip import Address, Gossip, GossipSettings, Keyring, State
+from node.cluster.regions.simulated_partition import SimulatedPartition
 from node.errors import Unavailable
-from node.features.regions.drills.silent import Listener
-from node.features.regions.drills.words import Heard, Quiet, Word
-from node.links import LinkClass
+from node.features.regions.drills.participant import DrillParticipant
+from node.features.regions.drills.protocol import DrillMessage, DrillResponse, IsolationLease
+from node.peers import TrafficClass
 from tests.transcripts import transcribed
 from tests.unit.links.rig import ends, mesh
 from tests.waiting import until
 
 
-def silent(left_s: float = 60.0, *, number: int = 1, term: int = 1) -> Word:
-    return Word(number, "eu", term, "be_silent", left_s, 4.0, ("a",))
+def silent(left_s: float = 60.0, *, number: int = 1, term: int = 1) -> DrillMessage:
+    return DrillMessage(number, "eu", term, "be_silent", left_s, 4.0, ("a",))
 
 
 def test_it_speaks_again_when_the_word_stays_away_and_no_later_word_changes_that():
-    quiet = Quiet()
-    quiet.hear(silent(), 0.0)
-    quiet.hear(silent(57), 3.0)
-    quiet.look(6.9)
+    quiet = IsolationLease()
+    quiet.receive(silent(), 0.0)
+    quiet.receive(silent(57), 3.0)
+    quiet.check_expiry(6.9)
     assert quiet.is_silent
-    quiet.hear(silent(53), 7.0)
+    quiet.receive(silent(53), 7.0)
     assert (quiet.is_silent, quiet.why_not) == (False, "no_word")
-    quiet.hear(silent(number=2), 8.0)
+    quiet.receive(silent(number=2), 8.0)
     assert quiet.is_silent
 
 
 def test_it_ends_at_its_time_by_the_own_clock_whatever_later_words_say():
-    quiet = Quiet()
+    quiet = IsolationLease()
     for now in range(10):
-        quiet.hear(silent(10), float(now))
-    assert (quiet.is_silent, quiet.speaks_at) == (True, 10.0)
-    quiet.look(10.0)
+        quiet.receive(silent(10), float(now))
+    assert (quiet.is_silent, quiet.expires_at) == (True, 10.0)
+    quiet.check_expiry(10.0)
     assert (quiet.is_silent, quiet.why_not) == (False, "time")
 
 
 def test_a_word_that_was_overtaken_makes_nobody_silent():
-    quiet = Quiet()
-    quiet.hear(Word(2, "eu", 1, "speak"), 0.0)
-    quiet.hear(silent(number=2), 0.1)
-    quiet.hear(silent(number=1), 0.2)
+    quiet = IsolationLease()
+    quiet.receive(DrillMessage(2, "eu", 1, "speak"), 0.0)
+    quiet.receive(silent(number=2), 0.1)
+    quiet.receive(silent(number=1), 0.2)
     assert not quiet.is_silent
 
 
 async def test_links_to_others_go_unanswered_until_they_time_out_and_those_inside_stay():
     async with ends("a", "b", "far") as (a, b, far):
         for end, peer in ((a, "b"), (a, "far"), (far, "a")):
-            end.mesh.want(peer, LinkClass.TASK)
-        await until(lambda: len(a.mesh.peers_up(LinkClass.TASK)) == 2 and far.mesh.is_up("a", LinkClass.TASK))
+            end.mesh.want(peer, TrafficClass.TASK)
+        await until(
+            lambda: len(a.mesh.peers_up(TrafficClass.TASK)) == 2 and far.mesh.is_up("a", TrafficClass.TASK)
+        )
         await asyncio.sleep(0.05)  # both have dialled: one link stays
         far.heard.clear()
-        a.mesh.send("far", LinkClass.TASK, b"queued")
-        a.mesh.keep_among({"a", "b"}, "is silent for a drill of eu")
-        assert far.mesh.send("a", LinkClass.TASK, b"unheard")
-        assert not a.mesh.send("far", LinkClass.TASK, b"unsaid")
-        assert a.mesh.send("b", LinkClass.TASK, b"inside")
+        a.mesh.send("far", TrafficClass.TASK, b"queued")
+        a.mesh.restrict_to({"a", "b"}, "is silent for a drill of eu")
+        assert far.mesh.send("a", TrafficClass.TASK, b"unheard")
+        assert not a.mesh.send("far", TrafficClass.TASK, b"unsaid")
+        assert a.mesh.send("b", TrafficClass.TASK, b"inside")
         await until(lambda: "is silent for a drill of eu" in far.status("a").last_error)
         assert [heard[2] for heard in far.heard] == [transcribed()]
         with pytest.raises(Unavailable, check=transcribed("eu")):
-            await a.mesh.wait_up("far", LinkClass.TASK, timeout_s=0.05)
+            await a.mesh.wait_up("far", TrafficClass.TASK, timeout_s=0.05)
         assert (a.frames, far.frames, b.frames) == ([], [], [("a", b"inside")])
-        a.mesh.keep_among(None)
-        await until(lambda: far.mesh.send("a", LinkClass.TASK, b"again") and a.frames)
+        a.mesh.restrict_to(None)
+        await until(lambda: far.mesh.send("a", TrafficClass.TASK, b"again") and a.frames)
 
 
 async def test_a_link_that_the_other_side_has_not_given_up_yet_is_made_anew():
     async with ends("a", "far") as (a, far):
-        a.mesh.want("far", LinkClass.TASK)
+        a.mesh.want("far", TrafficClass.TASK)
         await until(lambda: a.heard and far.heard)
-        a.mesh.keep_among({"a"}, "is silent")
-        a.mesh.keep_among(None)
+        a.mesh.restrict_to({"a"}, "is silent")
+        a.mesh.restrict_to(None)
         await until(lambda: len(far.heard) == 3)
         assert [heard[0] for heard in far.heard] == ["up", "down", "up"], "frames may have been lost between"
 
 
 async def test_a_dial_waits_at_a_silent_node_and_comes_through_when_that_speaks_again():
     async with ends("a", "far", tls=True) as (a, far):
-        a.mesh.keep_among({"a"}, "is silent")
-        far.mesh.want("a", LinkClass.TASK)
+        a.mesh.restrict_to({"a"}, "is silent")
+        far.mesh.want("a", TrafficClass.TASK)
         await asyncio.sleep(0.3)
         assert (far.status("a").dials, far.heard) == (1, [])
-        a.mesh.keep_among(None)
+        a.mesh.restrict_to(None)
         await until(lambda: far.heard)
         assert far.status("a").dials == 1
 
 
 async def test_gossip_takes_a_silent_member_for_dead_and_has_it_back_at_once():
-    settings = Settings(
+    settings = GossipSettings(
         probe_period_s=0.05, probe_timeout_s=0.02, gossip_period_s=0.01, rejoin_period_s=600.0
     )
     common = {"keyring": Keyring([b"k" * 32]), "cluster_id": "c", "bind": Address("127.0.0.1", 0)}
@@ -117,24 +119,26 @@ async def test_gossip_takes_a_silent_member_for_dead_and_has_it_back_at_once():
 async def test_a_silent_node_takes_the_word_of_voters_only_and_none_that_makes_no_sense():
     meshes = [mesh("a", tls=True), mesh("leader", tls=True), mesh("worker", tls=True, role="worker")]
     gossip = SimpleNamespace(keep_among=lambda ids: None, get=lambda id: None)
-    a, leader, worker = (Silence(each, gossip) for each in meshes)
-    listener = Listener(a, "eu", lambda: 5)
-    a.serve(listener.hear)
+    a, leader, worker = (SimulatedPartition(each, gossip) for each in meshes)
+    listener = DrillParticipant(a, "eu", lambda: 5)
+    a.serve(listener.handle_message)
     try:
         port = await meshes[0].listen("127.0.0.1", 0)
         for each in meshes[1:]:
             each.set_address("a", f"127.0.0.1:{port}")
         encode = msgspec.msgpack.encode
         with pytest.raises(Unavailable, match="answered 403"):
-            await worker.tell("a", encode(silent(term=5)))
-        elsewhere = Word(1, "us", 5, "be_silent", 10, 4)
+            await worker.send("a", encode(silent(term=5)))
+        elsewhere = DrillMessage(1, "us", 5, "be_silent", 10, 4)
         for word in (b"\xc1", *map(encode, (silent(1e9, term=5), silent(term=4), elsewhere))):
             with pytest.raises(Unavailable, match="answered 400"):
-                await leader.tell("a", word)
+                await leader.send("a", word)
         assert not a.reason
-        assert msgspec.msgpack.decode(await leader.tell("a", encode(silent(term=5))), type=Heard).is_silent
+        assert msgspec.msgpack.decode(
+            await leader.send("a", encode(silent(term=5))), type=DrillResponse
+        ).is_silent
         assert a.reason == transcribed("eu")
-        await leader.tell("a", encode(Word(1, "eu", 5, "speak")))
+        await leader.send("a", encode(DrillMessage(1, "eu", 5, "speak")))
         assert not a.reason
     finally:
         listener.close()

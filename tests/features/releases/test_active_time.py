@@ -2,19 +2,19 @@
 
 import pytest
 
-from node.coordinator.leader.earlier import seen_by
+from node.coordinator.leader.versions.release_baseline import baseline_outcome
 from node.coordinator.run import commands as c
-from node.coordinator.run import judge
 from node.coordinator.run.commands.releases import BeginRelease
-from node.coordinator.run.commands.workflows import Registering
-from node.coordinator.state.active_time import active_s
-from node.coordinator.state.levels import LEVEL_0_23
-from node.coordinator.state.releases import Tally, Terms
+from node.coordinator.run.commands.workflows import RegistrationDetails
+from node.coordinator.run.releases import canary_analysis
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
+from node.coordinator.state.resources.workflows import MoveAuthor
 from node.coordinator.state.state import encode_execution
-from node.coordinator.state.workflows import Mover
+from node.language import codec
 from tests.replaying import Witness
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, make_plan, retrying, waits
-from workflow import codec
 
 ONE = make_plan([Seg(effect="wait")], name="one")
 PARALLEL = make_plan([Seg(effect="wait"), Seg(effect="wait")], name="parallel")
@@ -68,8 +68,18 @@ def m():
 def test_an_execution_that_ends_after_a_long_wait_is_good(level, counted):
     m = Recorded(level)
     m.do(c.RegisterWorkflow("w", PARALLEL.hash, "", ""))
-    m.do(c.RegisterWorkflow("w", ONE.hash, "", "", how=Registering(ONE.hash, hold=True)))
-    m.do(BeginRelease("w", "live", 1, Mover("ann"), 2, Terms((10_000,), 60.0, 1), Tally(5, took={5: 5})))
+    m.do(c.RegisterWorkflow("w", ONE.hash, "", "", how=RegistrationDetails(ONE.hash, hold=True)))
+    m.do(
+        BeginRelease(
+            "w",
+            "live",
+            1,
+            MoveAuthor("ann"),
+            2,
+            ReleaseTerms((10_000,), 60.0, 1),
+            OutcomeTally(5, took={5: 5}),
+        )
+    )
     signalled, delayed = [m.start(ONE, id, workflow_version=2, label="live") for id in "ab"]
     m.wait_for_signal(signalled)
     m.report(delayed, 0, waits(ONE, 0, duration_s=HOUR))
@@ -77,7 +87,7 @@ def test_an_execution_that_ends_after_a_long_wait_is_good(level, counted):
     m.signal(signalled)
     for x in (signalled, delayed):
         m.report(x, 0, done(ONE, 0), after=1)
-    new = judge.counted(m.state, "w", m.state.workflows["w"].release)[1]
+    new = canary_analysis.release_tallies(m.state, "w", m.state.workflows["w"].release)[1]
     assert (new.good, new.slow) == counted
 
 
@@ -138,4 +148,4 @@ def test_a_failure_still_counts_while_its_retry_runs(m):
     x = m.start(ONE, workflow_version=1)
     m.report(x, 0, failed())
     m.do(c.Revive("x", encode_execution(x), "ann", "", ""))
-    assert seen_by(m.state, m.state.executions["x"], 1, m.now).status == "failed"
+    assert baseline_outcome(m.state, m.state.executions["x"], 1, m.now).status == "failed"

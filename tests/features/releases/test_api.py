@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from node.api.router import FOUND, Route
-from node.coordinator.leader import registry
-from node.coordinator.state.releases import release_s_max
-from node.features.releases import api, background
-from node.features.releases.background import look
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.coordinator.leader.versions import registry
+from node.coordinator.state.resources.releases import release_s_max
+from node.features.workflows.releases import api, background
+from node.features.workflows.releases.background import check_releases
 from tests.decisions_rig import ask, deciding
 from tests.releases_rig import FAILS, HANGS, calling, giving, refused
 from tests.ssh_keys import Key
@@ -199,7 +199,7 @@ async def test_a_release_of_all_starts_is_compared_with_what_ran_before(node, ar
     await register(art, FAILS, hold=True)
     await art.releases.release("order@3")
     await many(art, 3)
-    await look(node.level2.engine)
+    await check_releases(node.level2.engine)
     release = (await art.releases.labels("order")).release
     assert (release.status, release.old.earlier, release.new.failed) == ("turned_back", 50, 3)
     assert await gets(art) == 1
@@ -214,14 +214,14 @@ async def test_a_version_whose_executions_wait_for_an_approval_is_not_rolled_bac
     await art.batch([Start(workflow_id="order")] * 4)
     await until(lambda: not any(x.active for x in leader.state.executions.values()))
     leader.cluster_clock.not_before(leader.cluster_clock.now() + 3600)
-    await look(leader)
+    await check_releases(leader)
     release = (await art.releases.labels("order")).release
     assert (release.status, release.new.slow, release.new.under_way) == ("running", 0, 4)
 
     leader.leader.set_capacity("w1", 0)
     await art.batch([Start(workflow_id="order")] * 8)
     leader.cluster_clock.not_before(leader.cluster_clock.now() + 3600)
-    await look(leader)
+    await check_releases(leader)
     release = (await art.releases.labels("order")).release
     assert (release.status, release.new.slow) == ("turned_back", 8)
 
@@ -240,7 +240,7 @@ async def test_many_waiting_executions_are_scanned_less_often_and_the_release_ad
 
     async def look_after(seconds):
         leader.cluster_clock.not_before(leader.cluster_clock.now() + seconds)
-        await look(leader, next_scans)
+        await check_releases(leader, next_scans)
         return len(scanned), len(proposed)
 
     async def propose(command, **options):
@@ -263,7 +263,7 @@ async def test_a_version_that_fails_sooner_is_not_rolled_back_while_the_old_one_
     node, art, ending
 ):
     async def status():
-        await look(leader)
+        await check_releases(leader)
         return (await art.releases.labels("order")).release.status
 
     leader = node.level2.engine
@@ -422,7 +422,7 @@ async def test_what_is_no_workflow_is_not_called_compatible(node, art):
 
 @pytest.mark.parametrize(
     "route",
-    [each for each in vars(api).values() if isinstance(each, Route) and each.thing == FOUND],
+    [each for each in vars(api).values() if isinstance(each, Route) and each.resource == CHECKED_ON_LOOKUP],
     ids=lambda route: route.name,
 )
 async def test_every_move_that_waits_is_void_after_another(node, art, route):
@@ -453,7 +453,7 @@ async def test_a_version_that_refuses_what_the_old_one_takes_is_turned_back(node
         body = {"workflow_id": "order", "inputs": inputs, "idempotency_key": key}
         assert (await ask(node, ART, "POST", "/v1/executions", body))[0] == 422
     assert await gets(art, inputs={"tax": 1}) == 4
-    await look(node.level2.engine)
+    await check_releases(node.level2.engine)
     release = (await art.releases.labels("order")).release
     assert (release.status, release.new.refused) == ("turned_back", 3)
     assert "3 bad of 4 (3 refused for their inputs)" in release.outcome

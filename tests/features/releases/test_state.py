@@ -7,26 +7,26 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run import judge
 from node.coordinator.run.commands import releases as r
 from node.coordinator.run.commands import workflows
-from node.coordinator.run.commands.workflows import Registering
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.levels import RECORDING_LEVEL
-from node.coordinator.state.releases import Tally, Terms
+from node.coordinator.run.commands.workflows import RegistrationDetails
+from node.coordinator.run.releases import canary_analysis
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import RECORDING_LEVEL
+from node.coordinator.state.resources.releases import OutcomeTally, ReleaseTerms
+from node.coordinator.state.resources.workflows import MoveAuthor, draw_of, resolve
 from node.coordinator.state.state import decode_execution
-from node.coordinator.state.workflows import Mover, draw_of, resolve
+from node.language.messages import Concurrency
 from tests.unit.coordinator.plans import Machine, chain, done, failed, put
 from tests.unit.coordinator.plans import start as starting
-from workflow.messages import Concurrency
 
 PLANS = [chain(count) for count in range(1, 6)]
-ANN = Mover("ann")
+ANN = MoveAuthor("ann")
 
 
 def register(m, place, *, id="w", **how):
     plan = PLANS[place].hash
-    return m.do(c.RegisterWorkflow(id, plan, "", "", how=Registering(plan, **how))).answers[0]
+    return m.do(c.RegisterWorkflow(id, plan, "", "", how=RegistrationDetails(plan, **how))).answers[0]
 
 
 def releasing(*shares):
@@ -35,7 +35,7 @@ def releasing(*shares):
     m.state.level = 10
     register(m, 1)
     register(m, 0, hold=True)
-    m.do(r.BeginRelease("w", "live", 1, ANN, 2, Terms(shares, 60.0, 1), Tally(5, took={5: 5})))
+    m.do(r.BeginRelease("w", "live", 1, ANN, 2, ReleaseTerms(shares, 60.0, 1), OutcomeTally(5, took={5: 5})))
     return m, m.state.workflows["w"]
 
 
@@ -44,8 +44,8 @@ def start(m, id, label="live"):
 
 
 def judged(m, action, after=0.0):
-    command = r.JudgeRelease("w", m.state.workflows["w"].release.number, 2, action)
-    return not isinstance(m.do(command, after=after).answers[0], Refused)
+    command = r.ApplyCanaryVerdict("w", m.state.workflows["w"].release.number, 2, action)
+    return not isinstance(m.do(command, after=after).answers[0], CommandRefused)
 
 
 def test_below_the_level_live_is_the_newest_and_the_first_rollback_leads_to_the_one_before():
@@ -76,7 +76,9 @@ def test_each_execution_counts_once_and_only_those_of_the_label():
     m.do(r.CountSlow(["hung", "hung", "gone"]), after=11)
     m.report(xs["hung"], 0, failed())
     m.report(xs["late"], 0, done(PLANS[0], 0))
-    assert judge.counted(m.state, "w", workflow.release)[1] == Tally(1, 1, 0, 1, 2, 1)
+    assert canary_analysis.release_tallies(m.state, "w", workflow.release)[1] == OutcomeTally(
+        1, 1, 0, 1, 2, 1
+    )
 
 
 @pytest.mark.parametrize("level", [RECORDING_LEVEL - 1, RECORDING_LEVEL])
@@ -89,7 +91,7 @@ def test_one_that_is_counted_as_slow_at_its_gate_takes_no_slot_from_a_start_in_t
     m.start(queueing, "runs", workflow_version=2, label="live")
     waits = m.start(queueing, "waits", workflow_version=2, label="live")
     fx = m.do(r.CountSlow(["waits"]), starting(rejecting, "new"))
-    assert not isinstance(fx.answers[1], Refused)
+    assert not isinstance(fx.answers[1], CommandRefused)
     images = [move for recording, _, move in fx.moves if recording == waits.recording]
     assert [decode_execution(each.record).release for each in images] == [0] * (level == RECORDING_LEVEL)
 
@@ -108,15 +110,15 @@ def test_what_an_earlier_release_has_started_is_not_held_against_the_next():
     m, workflow = releasing(10_000)
     x = start(m, "x")
     m.do(r.RollBack("w", "live", 2, ANN))
-    m.do(r.BeginRelease("w", "live", 1, ANN, 2, Terms((10_000,), 60.0, 1), Tally()))
+    m.do(r.BeginRelease("w", "live", 1, ANN, 2, ReleaseTerms((10_000,), 60.0, 1), OutcomeTally()))
     m.report(x, 0, failed())
-    assert judge.counted(m.state, "w", workflow.running)[1] == Tally()
+    assert canary_analysis.release_tallies(m.state, "w", workflow.running)[1] == OutcomeTally()
 
 
 @pytest.mark.parametrize(("shares", "live"), [((500, 10_000), 1), ((10_000,), 2)])
 def test_after_thirty_days_only_a_version_that_has_all_starts_stays(shares, live):
     m, workflow = releasing(*shares)
-    assert judged(m, "expire", judge.release_s_max)
+    assert judged(m, "expire", canary_analysis.release_s_max)
     assert (workflow.current.version, workflow.release.status) == (live, "expired")
 
 
@@ -136,15 +138,19 @@ def test_in_any_order_of_moves_labels_point_to_versions_and_a_number_means_one_t
         workflow = m.state.workflows.get("w")
         if workflow is None or rng.random() < 0.3:
             found = register(m, rng.randrange(5), hold=rng.random() < 0.4)
-            assert isinstance(found, Refused) or meant.setdefault(found.version, found.plan) == found.plan
+            assert (
+                isinstance(found, CommandRefused) or meant.setdefault(found.version, found.plan) == found.plan
+            )
             continue
         label, number = rng.choice(["live", "live", "own"]), rng.choice(workflow.versions).version
-        head = "w", label, workflow.seen_at(label), ANN
+        head = "w", label, workflow.displayed_version(label), ANN
         moves = [
             r.RollBack(*head),
-            r.BeginRelease(*head, number, Terms(rng.choice([(1, 10_000), (10_000,)]), 1.0, 1), Tally()),
+            r.BeginRelease(
+                *head, number, ReleaseTerms(rng.choice([(1, 10_000), (10_000,)]), 1.0, 1), OutcomeTally()
+            ),
             r.SteerRelease(*head, rng.random() < 0.2, workflow.moved),
-            r.SetLabel("w", "own", workflow.seen_at("own"), ANN, rng.choice([0, number])),
+            r.SetLabel("w", "own", workflow.displayed_version("own"), ANN, rng.choice([0, number])),
             c.DropVersions("w", [number]),
             c.DeleteWorkflow("w"),
         ]

@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from node.authorization.evaluator import TENANT, AuthorizationDecision, PolicyResource
+from node.authorization.permissions import Permission
 from node.caller import Caller, acting_as, current_caller
-from node.features.rules.background import REMEMBER_S, CallRights
-from node.features.rules.questions import AreGiven, JudgeCall
-from node.rights.judge import TENANT, Thing, Verdict
-from node.rights.permissions import Permission
+from node.features.access.policies.background import CACHE_TTL_S, CallAuthorizationService
+from node.features.access.policies.queries import AuthorizeCall, HasPoliciesOrGrants
 from tests.sim.coordinator.virtual import run
 
 ANN = Caller("jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", login_at=1000.0)
@@ -28,10 +28,10 @@ class Leader:
     async def ask(self, question: Any, *, stale: bool = False) -> Any:
         caller = current_caller()
         self.asked.append((question, caller.subject if caller is not None else ""))
-        return self.given if isinstance(question, AreGiven) else Verdict(self.answer)  # type: ignore[arg-type]
+        return self.given if isinstance(question, HasPoliciesOrGrants) else AuthorizationDecision(self.answer)  # type: ignore[arg-type]
 
 
-async def answer(rights: CallRights, caller: Caller, thing: Thing = TENANT) -> str:
+async def answer(rights: CallAuthorizationService, caller: Caller, thing: PolicyResource = TENANT) -> str:
     with acting_as(caller):
         return (await rights.verdict(caller, Permission.READ, thing)).answer
 
@@ -39,9 +39,9 @@ async def answer(rights: CallRights, caller: Caller, thing: Thing = TENANT) -> s
 def test_a_decision_is_asked_for_once_in_some_seconds_and_for_each_caller_and_thing() -> None:
     async def story() -> None:
         leader = Leader()
-        rights = CallRights(leader.ask, None)
+        rights = CallAuthorizationService(leader.ask, None)
         assert [await answer(rights, replace(ANN, request_id=id)) for id in ("r1", "r2")] == ["yes", "yes"]
-        assert leader.asked == [(JudgeCall(Permission.READ, TENANT), "jwt:ann")]
+        assert leader.asked == [(AuthorizeCall(Permission.READ, TENANT), "jwt:ann")]
         leader.answer = "no"
         others = (
             replace(ANN, subject="jwt:bob"),
@@ -51,8 +51,8 @@ def test_a_decision_is_asked_for_once_in_some_seconds_and_for_each_caller_and_th
             replace(ANN, agreed=("door",)),
         )
         assert {await answer(rights, caller) for caller in others} == {"no"}
-        assert await answer(rights, ANN, Thing("Workflow", "refund")) == "no"
-        await asyncio.sleep(REMEMBER_S - 0.1)
+        assert await answer(rights, ANN, PolicyResource("Workflow", "refund")) == "no"
+        await asyncio.sleep(CACHE_TTL_S - 0.1)
         assert await answer(rights, ANN) == "yes"
         await asyncio.sleep(0.2)
         assert await answer(rights, ANN) == "no"
@@ -63,11 +63,11 @@ def test_a_decision_is_asked_for_once_in_some_seconds_and_for_each_caller_and_th
 def test_whether_a_tenant_has_rules_is_asked_for_again_after_some_seconds() -> None:
     async def story() -> None:
         leader = Leader()
-        rights = CallRights(leader.ask, None)
+        rights = CallAuthorizationService(leader.ask, None)
         assert rights.are_given(ANN) is None
         assert await rights.learn("acme")
         assert (rights.are_given(ANN), rights.are_given(replace(ANN, tenant="other"))) == (True, None)
-        await asyncio.sleep(REMEMBER_S + 0.1)
+        await asyncio.sleep(CACHE_TTL_S + 0.1)
         assert rights.are_given(ANN) is None
 
     run(story())

@@ -10,15 +10,14 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from node.api.notify import request_to_tell, tell
+from node.api.shared.notifications import notification_request, start_notification
 from node.caller import Caller, acting_as
-from node.coordinator.state.budgets import Terms as BudgetTerms
-from node.coordinator.state.levels import LEVEL_0_23
-from node.coordinator.state.principals import PRINCIPALS, Principal, Principals
-from node.features.analytics.goals.questions import PutGoal
-from node.features.analytics.goals.state import GOALS
-from node.features.analytics.goals.state import Terms as GoalTerms
-from node.features.cost.budgets.questions import PutBudget
+from node.coordinator.state.auth.principals import PRINCIPALS, Principal, Principals
+from node.coordinator.state.cost.budgets import BudgetTerms
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.features.analytics.slos.queries import PutSloMutation
+from node.features.analytics.slos.state import SLOS, SloTerms
+from node.features.cost.budgets.queries import PutBudgetMutation
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.embedded_node import Tenant
 from thaiyyal.client import SyncClient
@@ -148,7 +147,9 @@ async def test_a_user_whose_role_is_unknown_is_denied_only_by_name(tmp_path: Pat
             node,
             f'{EXCEPT} {{ principal in Group::"finance" }};forbid (principal == User::"olga", {PAYOUT});',
         )
-        node.level2.engine.rights.logins.note = lambda login: None  # A new leader has seen no login yet.
+        node.level2.engine.authorizer.logins.record = lambda login: (
+            None
+        )  # A new leader has seen no login yet.
         assert (await run(node, "fay operators finance"))[1] == "completed"
         assert (await run(node, "olga operators finance"))[1] == "forbidden"
         assert not PRINCIPALS.of(node.level2.engine.state)
@@ -160,18 +161,18 @@ async def test_an_alert_is_denied_by_the_stored_groups_of_its_owner(node: Decidi
     await run(node, "olga operators")
     await put(node, NO_OPERATORS)
     engine = node.level2.engine
-    engine.rights.logins._newest.clear()  # A new leader has seen no login yet.
+    engine.authorizer.logins._newest.clear()  # A new leader has seen no login yet.
 
     async def alert(owner: str) -> tuple[str, str]:
         by = Caller("budget:shop", "default", "", "budget")
-        return await tell(engine.start, request_to_tell("payout", {}, owner, by), owner)
+        return await start_notification(engine.start, notification_request("payout", {}, owner, by), owner)
 
     assert [bool(each) for each in await alert("jwt:olga")] == [False, True]
     assert [bool(each) for each in await alert("jwt:ada")] == [True, False]
 
 
 def test_the_table_of_principals_drops_its_oldest_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.coordinator.state.principals.principals_max", 10)
+    monkeypatch.setattr("node.coordinator.state.auth.principals.principals_max", 10)
     rows = Principals()
     for number in range(11):
         rows.put(("shop", str(number)), Principal("viewer", False, (), 0.0, stored_at=number))
@@ -240,12 +241,12 @@ async def test_saving_an_unchanged_alert_takes_it_over_only_from_a_restricted_ow
     async def save(name: str) -> str:
         with acting_as(Caller(f"jwt:{name}", "default", "admin", "jwt", everywhere=True)):
             if kind == "slo":
-                await PutGoal("default", "fast", GoalTerms("order", 0.0, 0.9, 3600.0), "payout").answer(
-                    engine, False
-                )
-                return GOALS.of(engine.state)["default", "fast"].changed_by
+                await PutSloMutation(
+                    "default", "fast", SloTerms("order", 0.0, 0.9, 3600.0), "payout"
+                ).execute(engine, False)
+                return SLOS.of(engine.state)["default", "fast"].changed_by
             key = "default", "", "day"
-            await PutBudget(key, BudgetTerms("1", notify="payout"), ["amount"]).answer(engine, False)
+            await PutBudgetMutation(key, BudgetTerms("1", notify="payout"), ["amount"]).execute(engine, False)
             return engine.state.budgets[key].changed_by
 
     assert [await save("bob"), await save("ada")] == ["jwt:bob", "jwt:bob"]

@@ -9,9 +9,9 @@ from urllib.parse import urlencode
 
 import pytest
 
-from node.coordinator.leader.dispatch import Dispatching
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
 from node.errors import Conflict
-from node.features.rules.questions import PutRules
+from node.features.access.policies.queries import PutPoliciesRequest
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.level2_rig import level2
 from tests.transcripts import transcribed
@@ -47,14 +47,14 @@ async def node(tmp_path: Path) -> AsyncIterator[Deciding]:
 def named(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The workflow that each task was handed out for."""
     found: list[str] = []
-    frame = Dispatching.frame
+    frame = Dispatcher.frame
 
     def noted(*args: Any) -> Any:
         made = frame(*args)
         found.append(made.workflow)
         return made
 
-    monkeypatch.setattr(Dispatching, "frame", noted)
+    monkeypatch.setattr(Dispatcher, "frame", noted)
     return found
 
 
@@ -228,5 +228,5 @@ async def test_a_note_says_when_not_all_workflows_were_looked_up(node):
 async def test_rules_about_steps_wait_for_a_cluster_whose_nodes_all_know_them():
     async with level2(level=6) as it:
         with pytest.raises(Conflict, check=transcribed("bank", "7")):
-            await PutRules("default", BANK).answer(it.engine, False)
-        await PutRules("default", kept_from_eve("workflows:read")).answer(it.engine, False)
+            await PutPoliciesRequest("default", BANK).execute(it.engine, False)
+        await PutPoliciesRequest("default", kept_from_eve("workflows:read")).execute(it.engine, False)

@@ -188,7 +188,7 @@ async def test_a_login_that_is_too_old_is_told_so(node: Deciding, rule: str, max
 async def test_a_stream_ends_with_the_only_role_for_a_time_of_its_tenant(
     node: Deciding, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.api.server.STREAM_LOGIN_S", 0.0)
+    monkeypatch.setattr("node.api.server.STREAM_REAUTHORIZE_S", 0.0)
     monkeypatch.setattr("node.features.console.api.QUIET_S", 0.0)
     _, grant = await ask(
         node, "ada admins", "POST", "/v1/access/grants", {"role": "viewer", "reason": "x", "who": "sue"}

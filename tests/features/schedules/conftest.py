@@ -10,8 +10,8 @@ from datetime import datetime
 import pytest
 
 from node.coordinator.coordinator import Coordinator
-from node.features.audit.questions import GetStatus
-from node.features.audit_streams.questions import ListStreams
+from node.features.audit.log.queries import GetAuditStatus
+from node.features.audit.streams.queries import ListAuditStreams
 from tests.api_server import Served, serve
 from tests.embedded_node import Tenant
 from tests.forward_rig import engine_of
@@ -51,7 +51,9 @@ async def office(tenant: Tenant) -> AsyncIterator[Office]:
             judging=None,
         ) as served:
             # `doctor` sends these queries, which need the background components of a whole node.
-            served.engine.responses = dict.fromkeys((GetStatus, ListStreams), node.parts.engine.ask)
+            served.engine.responses = dict.fromkeys(
+                (GetAuditStatus, ListAuditStreams), node.parts.engine.call_leader
+            )
             async with Client(served.address) as client:
                 await client.register_workflow(REPORT, workflow_id="report")
             found = Office(served, leader)

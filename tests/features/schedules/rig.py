@@ -11,23 +11,23 @@ from typing import Any
 
 from msgspec import json as msgspec_json
 
-from node.cluster.questions import Change
+from node.cluster.rpc.queries import Mutation
 from node.coordinator.state.state import Execution
-from node.features.schedules.background import Timekeeper
-from node.features.schedules.questions import (
+from node.features.triggers.background import ScheduleService
+from node.features.triggers.queries import (
     DeleteSchedule,
-    GetLog,
     GetSchedule,
-    LogPage,
+    GetScheduleLog,
     PauseSchedule,
     PutCalendar,
     PutSchedule,
+    ScheduleLogPage,
 )
-from node.features.schedules.rows import PLACES
-from node.features.schedules.views import ScheduleView
+from node.features.triggers.rows import SCHEDULE_PROGRESS
+from node.features.triggers.views import ScheduleView
+from node.language import codec
 from tests.unit.coordinator.dispatch_rig import Behave, Cluster, cluster_of
 from tests.unit.coordinator.plans import Seg, make_plan
-from workflow import codec
 
 WORK = make_plan([Seg()], name="work")
 TOLD = make_plan([Seg()], name="told")
@@ -38,16 +38,16 @@ class Scheduled:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.keepers: dict[str, Timekeeper] = {}
+        self.keepers: dict[str, ScheduleService] = {}
         self.ended: list[Execution] = []
         """Executions, in that order, as any leader saw it."""
 
     async def ask(self, question: Any) -> Any:
         """As any node asks the leader."""
         leader = self.cluster.coordinator
-        if isinstance(question, Change):
-            return await question.answer(leader, False)
-        return await question.answer(leader)
+        if isinstance(question, Mutation):
+            return await question.execute(leader, False)
+        return await question.execute(leader)
 
     async def put(self, name: str = "s", *, inputs: Any = None, **definition: Any) -> ScheduleView:
         """Make or change one of the workflow `work`."""
@@ -60,12 +60,12 @@ class Scheduled:
 
     async def log(self, name: str = "s") -> list[tuple[Any, ...]]:
         """(what, due time, how many) of each line, oldest first."""
-        page: LogPage = await self.ask(GetLog("default", name, 500, None))
+        page: ScheduleLogPage = await self.ask(GetScheduleLog("default", name, 500, None))
         return [(line.what, stamp(line.time), line.count) for line in reversed(page.lines)]
 
     async def lines(self, name: str = "s") -> list[Any]:
         """Oldest first."""
-        page: LogPage = await self.ask(GetLog("default", name, 500, None))
+        page: ScheduleLogPage = await self.ask(GetScheduleLog("default", name, 500, None))
         return list(reversed(page.lines))
 
     async def pause(self, name: str = "s", *, pause: bool = True) -> ScheduleView:
@@ -78,7 +78,7 @@ class Scheduled:
         await self.ask(PutCalendar("default", name, msgspec_json.encode(definition)))
 
     def now(self) -> float:
-        return self.cluster.coordinator.judged_wall()
+        return self.cluster.coordinator.consensus_wall_time()
 
     async def sleep_until(self, text: str) -> None:
         """Such as `2023-11-15T02:00Z`. Wall clocks jump over the time in which nothing is due: what the nodes say to
@@ -86,7 +86,7 @@ class Scheduled:
         end = datetime.fromisoformat(text).timestamp()
         assert end >= self.now(), f"{text} has passed"
         while (left := end - self.now()) > 0:
-            places = PLACES.of(self.cluster.coordinator.state).values()
+            places = SCHEDULE_PROGRESS.of(self.cluster.coordinator.state).values()
             following = min([place.start for place in places if place.start > self.now()], default=end)
             if following - self.now() > 2.0 and left > 2.0:
                 self.jump(min(following, end) - self.now() - 1.0)
@@ -129,7 +129,7 @@ async def scheduled(
     async with cluster_of(directory, plans, voters=voters, behave=behave, **settings) as cluster:
         found = Scheduled(cluster)
         for id, node in cluster.nodes.items():
-            keeper = Timekeeper(node.coordinator, found.ask, node.coordinator.start)
+            keeper = ScheduleService(node.coordinator, found.ask, node.coordinator.start)
             found.keepers[id] = keeper
         leader = cluster.coordinator
         await leader.raise_level()

@@ -13,42 +13,45 @@ from typing import Any, Final
 from msgspec import json as msgspec_json
 
 from node.coordinator.clock import ClusterClock, SystemClock
-from node.coordinator.leader.calls import refusal_error
-from node.coordinator.leader.deferred_starts import DeferredStarts
-from node.coordinator.leader.rights import Rights
+from node.coordinator.leader.admission.deferred_starts import DeferredStarts
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.leader.security.authorizer import Authorizer
 from node.coordinator.run import commands as c
-from node.coordinator.run.gate import LATE_TIMER
-from node.coordinator.state.effects import Recorded, Refused
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.run.lifecycle.admission import LATE_TIMER
+from node.coordinator.state.effects import CommandRefused, FeatureRecord
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits, ScheduleLimits
-from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Execution, Gate, State, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
-from node.features.schedules import questions as q
-from node.features.schedules.backfills.backfilling import _next, _request
-from node.features.schedules.deciding import SCHEDULES
-from node.features.schedules.definition import Definition, definition_of
-from node.features.schedules.looking import outlook_of
-from node.features.schedules.plan import ALREADY_DECIDED, Decide, Run, next_step
-from node.features.schedules.rows import (
+from node.features.triggers import queries as q
+from node.features.triggers.backfills.runner import _next_step, _request
+from node.features.triggers.definition import ScheduleDefinition, definition_of
+from node.features.triggers.lookups import load_timetable
+from node.features.triggers.planner import ALREADY_DECIDED, AdvanceDecision, StartDecision, next_step
+from node.features.triggers.recurrence.watermarks import Watermark, watermark_at, watermark_timestamp
+from node.features.triggers.rows import (
     BACKFILLS,
+    INCOMPLETE_RUNS,
     NAME,
-    PLACES,
-    UNSETTLED,
-    Claim,
+    SCHEDULE_PROGRESS,
     Key,
-    Line,
-    Place,
-    decode_line,
-    owner_of,
+    RunClaim,
+    ScheduleLogEntry,
+    ScheduleProgress,
+    decode_log_entry,
+    log_owner_of,
     timer_of,
 )
-from node.features.schedules.starting import run_request
-from node.features.schedules.state import Decide as DecideCommand
-from node.features.schedules.state import PutCalendar, StepBackfill
-from node.features.schedules.state import PutSchedule as PutCommand
-from node.features.schedules.when.marks import Mark, mark_at, time_of
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.run_requests import run_request
+from node.features.triggers.state import (
+    AdvanceBackfill,
+    AdvanceSchedule,
+    PutCalendarCommand,
+    PutScheduleCommand,
+)
 from tests.property.coordinator.test_all_tables import contents
 from tests.sim.coordinator.virtual import run
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, start
@@ -79,14 +82,14 @@ TURNS: Final = (
 )
 
 
-NOT_DUE: Final = Claim(None, None)
+NOT_DUE: Final = RunClaim(None, None)
 EVENT: Final = encode(NOT_DUE)
 
 
 class Book:
     """What the log of one schedule has to add up to, kept in the plainest way."""
 
-    def __init__(self, definition: Definition, place: Place) -> None:
+    def __init__(self, definition: ScheduleDefinition, place: ScheduleProgress) -> None:
         self.definition = definition
         self.mark = place.mark
         self.first = place.number
@@ -100,14 +103,16 @@ class Book:
         self.missed: set[float] = set()
         self.told: set[tuple[str, str]] = set()
 
-    def go_on(self, mark: Mark) -> list[float]:
+    def go_on(self, mark: Watermark) -> list[float]:
         """Walk the rule up to this mark. What has become due on the way."""
         rule, passed = self.definition.rule, []
         while self.mark != mark:
             found = rule.after(self.mark) if rule is not None else None
             assert rule is not None, f"without a rule nothing moves the mark to {mark}"
             assert found is not None, f"no due time has the mark {mark}"
-            assert found[1] <= time_of(mark, rule.zone), f"the mark went back from {self.mark} to {mark}"
+            assert found[1] <= watermark_timestamp(mark, rule.zone), (
+                f"the mark went back from {self.mark} to {mark}"
+            )
             assert self.last < found[1], f"{found[1]} is decided a second time"
             self.mark, self.last = found[0], found[1]
             passed.append(self.last)
@@ -115,7 +120,12 @@ class Book:
         return passed
 
     def change(
-        self, definition: Definition, mark: Mark, passed: list[Line], now: float, asked: float
+        self,
+        definition: ScheduleDefinition,
+        mark: Watermark,
+        passed: list[ScheduleLogEntry],
+        now: float,
+        asked: float,
     ) -> None:
         """Somebody has changed it: what was due until then has been decided, or is still to come."""
         rule, at = self.definition.rule, self.mark
@@ -126,16 +136,16 @@ class Book:
                 self.due.append(found[1])
                 found = rule.after(found[0])
             assert found is None or now < found[1], f"nobody has decided about {found[1]}"
-        until = time_of(mark, definition.zone)  # This is in the future if the clock went back.
+        until = watermark_timestamp(mark, definition.zone)  # This is in the future if the clock went back.
         self.due += sorted(
             times_between(definition, asked, until) - times_between(self.definition, asked, until)
         )
         self.definition, self.mark = definition, mark
 
 
-def times_between(definition: Definition, after: float, until: float) -> set[float]:
+def times_between(definition: ScheduleDefinition, after: float, until: float) -> set[float]:
     """Return the scheduled times of a definition in this period."""
-    times, mark = set(), mark_at(after, definition.zone)
+    times, mark = set(), watermark_at(after, definition.zone)
     while definition.rule and (found := definition.rule.after(mark)) and found[1] <= until:
         mark = found[0]
         times.add(found[1])
@@ -154,9 +164,9 @@ class Play:
         """Of the clocks by which leaders judge, to cluster time."""
         self.count = 0
         clocks = SystemClock(), ClusterClock(SystemClock())
-        self.rights = Rights(lambda: self.state, *clocks)
+        self.rights = Authorizer(lambda: self.state, *clocks)
         self.deferred_starts = DeferredStarts(lambda: self.state, self.rights, self.do, *clocks)
-        self.lines: dict[tuple[str, int], Line] = {}
+        self.lines: dict[tuple[str, int], ScheduleLogEntry] = {}
         self.books: dict[Key, Book] = {}
         self.runs: dict[str, str] = {}
         """How each run has ended; "" while it is live."""
@@ -171,7 +181,7 @@ class Play:
             c.RaiseLevel(LEVEL),
             c.RegisterWorkflow("work", WORK.hash, "", ""),
             c.RegisterWorkflow("told", TOLD.hash, "", ""),
-            PutCalendar(TENANT, "office", b"{}", "ann"),
+            PutCalendarCommand(TENANT, "office", b"{}", "ann"),
         )
 
     @property
@@ -206,8 +216,8 @@ class Play:
         self._check(gates)
         return fx.answers[0]
 
-    def _record(self, row: Recorded, command: c.Command) -> None:
-        line = decode_line(row.row)
+    def _record(self, row: FeatureRecord, command: c.Command) -> None:
+        line = decode_log_entry(row.row)
         known = self.lines.get((row.owner, row.line))
         self.lines[row.owner, row.line] = line
         if known is not None:
@@ -224,7 +234,7 @@ class Play:
                 book.covered = max(book.covered, line.time)
 
     def _keep_books(self, command: c.Command, answer: Any) -> None:
-        schedules, places = SCHEDULES.of(self.state), PLACES.of(self.state)
+        schedules, places = SCHEDULES.of(self.state), SCHEDULE_PROGRESS.of(self.state)
         for key in [key for key in self.books if key not in schedules]:
             del self.books[key]
         for key, schedule in schedules.items():
@@ -233,17 +243,17 @@ class Play:
             if book is None:
                 self.books[key] = Book(definition, place)
             elif book.definition != definition:
-                passed = command.passed if isinstance(command, PutCommand) else []
+                passed = command.passed if isinstance(command, PutScheduleCommand) else []
                 book.change(definition, place.mark, passed, self.wall(), self.proposed_at)
             else:
                 passed = book.go_on(place.mark)
-                for line in command.lines if passed and isinstance(command, DecideCommand) else ():
+                for line in command.lines if passed and isinstance(command, AdvanceSchedule) else ():
                     if line.what == "missed":
                         missed = [time for time in passed if line.time <= time <= line.until]
                         book.missed.update(missed)
                         book.unsettled |= {t: "" for t in missed if place.since < t}  # else a run covers it
         if isinstance(command, c.Start) and command.claim == EVENT:
-            is_decided = not isinstance(answer, Refused) or answer.code == "skipped"
+            is_decided = not isinstance(answer, CommandRefused) or answer.code == "skipped"
             if command.starter is not None and is_decided:
                 self.books[TENANT, command.starter.name].due.append(command.starter.time)
 
@@ -268,14 +278,14 @@ class Play:
             else:
                 del book.unsettled[starter.time]
 
-    def of(self, key: Key) -> list[Line]:
+    def of(self, key: Key) -> list[ScheduleLogEntry]:
         """The lines of a schedule, oldest first."""
         found = [
             (n, line)
             for (owner, n), line in self.lines.items()
-            if owner == owner_of(key) and n > self.books[key].first
+            if owner == log_owner_of(key) and n > self.books[key].first
         ]
-        place = PLACES.of(self.state)[key]
+        place = SCHEDULE_PROGRESS.of(self.state)[key]
         if place.open is not None:
             found.append((place.number, place.open))
         return [line for _, line in sorted(found, key=lambda each: each[0])]
@@ -286,7 +296,7 @@ class Play:
         state = self.state
         for key, book in self.books.items():
             check_decisions(book.due, [line for line in self.of(key) if not line.by and not line.batch])
-            place = PLACES.of(state)[key]
+            place = SCHEDULE_PROGRESS.of(state)[key]
             assert not place.start or timer_of(key, place.start) in self.alarms, f"no alarm rings for {key}"
         started = [line.execution_id for line in self.lines.values() if line.what == "started"]
         assert len(started) == len(set(started)), "an execution has two lines"
@@ -306,15 +316,17 @@ class Play:
             elif x.gate == Gate.OPEN and gates.get(x.id, Gate.TURN) != Gate.OPEN:
                 assert not waits, f"{x.id} has begun before {waits}"
             elif x.paused is not None and x.paused.by != "ann":
-                assert PLACES.of(state)[TENANT, x.starter.name].paused, f"{x.id} was not resumed"
+                assert SCHEDULE_PROGRESS.of(state)[TENANT, x.starter.name].paused, f"{x.id} was not resumed"
             elif x.gate == Gate.TURN and x.paused is None:
-                queue = [state.executions[each[-1]] for each in state.slots.in_line((TENANT, x.starter.key))]
+                queue = [
+                    state.executions[each[-1]] for each in state.slots.waiters_of((TENANT, x.starter.key))
+                ]
                 first = next(each for each in queue if each.paused is None)
                 held = state.slots.held((TENANT, x.starter.key))
                 assert first.starter is not None
                 assert held >= first.starter.most, f"{first.id} waits for its turn, and {held} have it"
 
-    def waits_for(self, x: Execution, starter: Starter) -> list[str]:
+    def waits_for(self, x: Execution, starter: TriggerOrigin) -> list[str]:
         """Due times of other schedules that have to complete before this run, by the books."""
         schedule = SCHEDULES.of(self.state).get((x.tenant, starter.name))
         found = []
@@ -328,17 +340,17 @@ class Play:
             times.update(
                 r.starter.time for r in self.state.runs_of(NAME, *key).values() if r.starter is not None
             )
-            place = PLACES.of(self.state)[key]
+            place = SCHEDULE_PROGRESS.of(self.state)[key]
             if place.start:
                 times.add(place.time)
             found += [f"{name} of {time}" for time in sorted(times) if is_covered(time, starter)]
         return found
 
-    def is_among_missed(self, x: Execution, starter: Starter) -> bool:
+    def is_among_missed(self, x: Execution, starter: TriggerOrigin) -> bool:
         """Of due times that were missed in a row the first and the last are known: what is between them waits, too."""
-        rows = UNSETTLED.of(self.state)
+        rows = INCOMPLETE_RUNS.of(self.state)
         for name in SCHEDULES.of(self.state)[x.tenant, starter.name].after:
-            for time in rows.of_schedule((x.tenant, name)):
+            for time in rows.keys_for((x.tenant, name)):
                 first = rows[x.tenant, name, time].first
                 if first and first <= starter.time and starter.since < time:
                     return True
@@ -354,9 +366,9 @@ class Play:
 
     def ask(self, question: Any) -> Any:
         """As any node asks the leader; None when it is refused."""
-        answer: Callable[..., Coroutine[Any, Any, Any]] = question.answer
+        answer: Callable[..., Coroutine[Any, Any, Any]] = question.execute
         try:
-            return run(answer(self, False) if isinstance(question, q.Change) else answer(self))
+            return run(answer(self, False) if isinstance(question, q.Mutation) else answer(self))
         except (Conflict, NotFound, Overloaded, RequestInvalid):
             return None
 
@@ -364,17 +376,17 @@ class Play:
         """See Coordinator."""
         self.proposed_at = self.wall()
         answer = self.do(command)
-        if isinstance(answer, ThaiyyalError | Refused):
+        if isinstance(answer, ThaiyyalError | CommandRefused):
             raise refusal_error(answer)
         return answer
 
-    judged_wall = wall
+    consensus_wall_time = wall
     is_leading = True
 
     async def check_inputs(self, tenant: str, workflow: str, version: str, given: bytes) -> None:
         """Those of the plays are right."""
 
-    def asker(self, claimed: str) -> tuple[str, str]:
+    def caller_names(self, claimed: str) -> tuple[str, str]:
         return "ann", claimed
 
     @property
@@ -384,29 +396,29 @@ class Play:
     @property
     def leader(self) -> Any:
         listeners = {NAME: lambda rows: None}
-        return SimpleNamespace(alarms=SimpleNamespace(listeners=listeners, wall=self.wall))
+        return SimpleNamespace(timers=SimpleNamespace(listeners=listeners, wall=self.wall))
 
     @property
     def stores(self) -> Any:
         return SimpleNamespace(recorded=self._recorded)
 
-    async def _recorded(self, owner: str, *, below: int, limit: int) -> list[Recorded]:
+    async def _recorded(self, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
         rows = [(n, line) for (of, n), line in self.lines.items() if of == owner and n < below]
         rows.sort(key=lambda each: -each[0])
-        return [Recorded(owner, n, 0, 0.0, encode(line)) for n, line in rows[:limit]]
+        return [FeatureRecord(owner, n, 0, 0.0, encode(line)) for n, line in rows[:limit]]
 
     def next_decision(self, key: Key) -> c.Command | None:
         """What the leader would propose now."""
-        schedule, place = SCHEDULES.of(self.state).get(key), PLACES.of(self.state).get(key)
+        schedule, place = SCHEDULES.of(self.state).get(key), SCHEDULE_PROGRESS.of(self.state).get(key)
         if schedule is None or place is None:
             return None
-        outlook = outlook_of(self.state, key, schedule)
+        outlook = load_timetable(self.state, key, schedule)
         step = next_step(outlook, place, self.wall())
         if step is None:
             return None
-        if isinstance(step, Decide):
-            return DecideCommand(*key, place.mark, step.lines, step.moved)
-        assert isinstance(step, Run)
+        if isinstance(step, AdvanceDecision):
+            return AdvanceSchedule(*key, place.mark, step.lines, step.position)
+        assert isinstance(step, StartDecision)
         late_s = outlook.definition.finish_within_s
         return self.start(
             run_request(
@@ -415,8 +427,8 @@ class Play:
                 schedule.inputs,
                 time=step.due.time,
                 since=place.since,
-                claim=Claim(place.mark, step.moved),
-                late=step.due.start + late_s if late_s else 0.0,
+                claim=RunClaim(place.mark, step.position),
+                deadline=step.due.start + late_s if late_s else 0.0,
             )
         )
 
@@ -432,7 +444,7 @@ class Play:
             command = self.next_decision(key)
             if command is None:
                 return
-            if not isinstance(self.do(command), Refused) and getattr(command, "lines", True):
+            if not isinstance(self.do(command), CommandRefused) and getattr(command, "lines", True):
                 self.decided.append(command)
         raise AssertionError(f"there is always something to decide about {key}")
 
@@ -477,7 +489,7 @@ class Play:
 
     def send(self) -> None:
         """Somebody sends an event."""
-        found = self.ask(q.FindByEvent(TENANT, [("paid", "/shop")]))
+        found = self.ask(q.FindSchedulesByEvent(TENANT, [("paid", "/shop")]))
         for each in found:
             request = run_request(
                 TENANT,
@@ -510,9 +522,9 @@ class Play:
 
     def run_now(self, key: Key, time: float | None) -> None:
         """As `POST /v1/schedules/{name}/run`."""
-        plan = self.ask(q.PlanRun(*key, time))
+        plan = self.ask(q.PlanManualRun(*key, time))
         if plan is not None:
-            claim = Claim(None, None, "ann")
+            claim = RunClaim(None, None, "ann")
             definition = definition_of(plan.definition)
             self.do(
                 self.start(run_request(*key, definition, b"", time=plan.time, since=plan.since, claim=claim))
@@ -521,7 +533,7 @@ class Play:
     def backfill(self, key: Key) -> None:
         """Begin one, go on with it, or change it."""
         rows = BACKFILLS.of(self.state)
-        ids = rows.of_schedule(key)
+        ids = rows.keys_for(key)
         if not ids or not self.byte(6):
             now = self.wall()
             plan = self.ask(q.PlanBackfill(*key, now - 900.0, now, 1 + self.byte(2), bool(self.byte(2))))
@@ -533,14 +545,14 @@ class Play:
         if not self.byte(4):
             self.ask(q.ChangeBackfill(*id, self.one("paused", "running", "cancelled")))
         elif rows[id].status == "running":
-            outlook = outlook_of(self.state, key, SCHEDULES.of(self.state)[key])
-            step = _next(id, rows[id], outlook, frozenset())
+            outlook = load_timetable(self.state, key, SCHEDULES.of(self.state)[key])
+            step = _next_step(id, rows[id], outlook, frozenset())
             command = (
                 step
-                if isinstance(step, StepBackfill)
+                if isinstance(step, AdvanceBackfill)
                 else self.start(_request(id, rows[id], outlook, b"", *step))
             )
-            if not isinstance(self.do(command), Refused):
+            if not isinstance(self.do(command), CommandRefused):
                 self.decided.append(command)
 
     def ring(self) -> None:
@@ -585,7 +597,7 @@ class Play:
         self.ahead_s = 0.0
         for key in self.books:
             self.decide(key)
-            for id in BACKFILLS.of(self.state).of_schedule(key):
+            for id in BACKFILLS.of(self.state).keys_for(key):
                 self.ask(q.ChangeBackfill(*key, id, "running"))
         for _ in range(len(NAMES)):
             self.work_off()
@@ -593,7 +605,7 @@ class Play:
                 self.retry(id)
                 self.work_off()
             for key in self.books:
-                for time in UNSETTLED.of(self.state).of_schedule(key):
+                for time in INCOMPLETE_RUNS.of(self.state).keys_for(key):
                     self.run_now(key, time)
                     self.work_off()
 
@@ -607,12 +619,12 @@ class Play:
             self.work_off()
 
 
-def is_covered(time: float, starter: Starter) -> bool:
+def is_covered(time: float, starter: TriggerOrigin) -> bool:
     """Is it in the period of this run?"""
     return starter.since < time <= starter.time or time == starter.time
 
 
-def check_decisions(due: list[float], lines: list[Line]) -> None:
+def check_decisions(due: list[float], lines: list[ScheduleLogEntry]) -> None:
     """Each due time is in one line, and each line has the due times that it counts."""
     place = 0
     for line in lines:

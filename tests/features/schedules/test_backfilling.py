@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
 from node.errors import RequestInvalid
-from node.features.schedules.backfills.questions import ChangeBackfill, PlanBackfill, PutBackfill
-from node.features.schedules.deciding import SCHEDULES
-from node.features.schedules.rows import BACKFILLS
-from node.features.schedules.starting import filled
+from node.features.triggers.backfills.queries import ChangeBackfill, PlanBackfill, PutBackfill
+from node.features.triggers.rows import BACKFILLS
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.run_requests import render_inputs
+from node.language import codec
 from tests.features.schedules.rig import scheduled
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from tests.unit.coordinator.plans import failed
-from workflow import codec
 
 
 @virtual
@@ -90,4 +90,4 @@ async def test_whoever_asked_for_a_backfill_has_started_its_runs(tmp_path):
 
 def test_inputs_that_this_version_cannot_read_are_refused_and_end_no_node():
     with pytest.raises(RequestInvalid, check=transcribed()):
-        filled(codec.encode({"at": "{{ moonrise(schedule.time) }}"}), {})
+        render_inputs(codec.encode({"at": "{{ moonrise(schedule.time) }}"}), {})

@@ -9,13 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.state import Gate
-from node.features.schedules import backlog, deciding
-from node.features.schedules import questions as q
-from node.features.schedules.definition import definition_of
-from node.features.schedules.deliveries import receiving as receiving_module
-from node.features.schedules.starting import run_request
+from node.features.triggers import backlog, run_lifecycle
+from node.features.triggers import queries as q
+from node.features.triggers.definition import definition_of
+from node.features.triggers.deliveries import routes as receiving_module
+from node.features.triggers.run_requests import run_request
+from node.language.messages import Concurrency, StepPolicy
 from tests.embedded_node import Tenant, embedded_node
 from tests.features.schedules import state_play
 from tests.features.schedules.conftest import REPORT
@@ -25,7 +26,6 @@ from tests.features.schedules.test_state_laws import A, put
 from tests.marked import flow, node_options, step
 from tests.unit.coordinator.plans import Seg, make_plan
 from tests.unit.coordinator.plans import put as put_definition
-from workflow.messages import Concurrency, StepPolicy
 
 
 def receiving(**definition: Any) -> Play:
@@ -44,13 +44,13 @@ def limit_workflow(play: Play, whole: Concurrency | None, of_step: Concurrency |
 
 def deliver(play: Play, name: str = "a", *, key: str = "") -> Any:
     """Send an event. Return the ID of its execution, or the refusal."""
-    [found] = play.ask(q.FindByEvent(TENANT, [(name, "/shop")]))
+    [found] = play.ask(q.FindSchedulesByEvent(TENANT, [(name, "/shop")]))
     definition = definition_of(found.definition)
     request = run_request(TENANT, name, definition, b"", time=found.now, since=found.since, claim=NOT_DUE)
     if key:
         request = replace(request, starter=replace(request.starter, key=key))
     answer = play.do(play.start(request))
-    return answer if isinstance(answer, Refused) else answer.id
+    return answer if isinstance(answer, CommandRefused) else answer.id
 
 
 def running(play: Play) -> list[str]:
@@ -189,7 +189,7 @@ def test_below_feature_level_20_the_state_machine_behaves_as_in_the_last_release
 
 @pytest.mark.parametrize(
     ("module", "name", "value", "logged"),
-    [(backlog, "BACKLOG_BYTES_MAX", 0, "refused"), (deciding, "LEVEL_0_23", 1000, "skipped")],
+    [(backlog, "BACKLOG_BYTES_MAX", 0, "refused"), (run_lifecycle, "LEVEL_0_23", 1000, "skipped")],
     ids=["full", "old cluster"],
 )
 def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
@@ -222,7 +222,7 @@ def test_a_delivery_or_event_that_is_not_stored_gets_503_and_can_be_sent_again(
 def test_an_event_whose_workflow_is_missing_gets_503_and_runs_once_when_it_is_sent_again(
     tenant: Tenant, monkeypatch: Any
 ) -> None:
-    monkeypatch.setattr(receiving_module, "TOGETHER_MAX", 1)
+    monkeypatch.setattr(receiving_module, "START_BATCH_MAX", 1)
     for name in "ab":
         tenant.request("POST", "/v1/workflows", {"id": name, "workflow": REPORT})
         tenant.request("PUT", f"/v1/schedules/{name}", {"workflow": name, "when": {"event": "paid"}})

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from node.features.backup.state import BeginAgain
-from node.features.schedules.backfills.questions import ListBackfills, PlanBackfill, PutBackfill
+from node.features.backup.state import ResumeAfterRestore
+from node.features.triggers.backfills.queries import ListBackfills, PlanBackfill, PutBackfill
 from tests.features.schedules.rig import scheduled
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 
@@ -16,7 +16,7 @@ async def test_what_was_due_since_the_copy_may_have_run_and_is_missed_and_the_ne
         await c.put("nightly", when={"cron": "0 2 * * *"}, tell="told")
         await c.put("often", when={"cron": "* * * * *"}, start_within="7d", concurrency={"on_full": "queue"})
         c.jump(86_400.0)
-        await c.cluster.coordinator.propose(BeginAgain())
+        await c.cluster.coordinator.propose(ResumeAfterRestore())
         await asyncio.sleep(5.0)
         assert await c.log("nightly") == [("missed", "15 02:00", 1)]
         assert await c.log("often") == [("missed", "14 22:14", 1440)]
@@ -29,7 +29,7 @@ async def test_what_was_due_since_the_copy_may_have_run_and_is_missed_and_the_ne
 async def test_one_that_is_not_due_yet_starts_as_if_nothing_had_been(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 2 * * *"})
-        await c.cluster.coordinator.propose(BeginAgain())
+        await c.cluster.coordinator.propose(ResumeAfterRestore())
         c.cluster.depose()
         c.cluster.elect("v1")
         await c.sleep_until("2023-11-15T02:01Z")
@@ -42,6 +42,6 @@ async def test_backfills_wait_for_somebody_who_knows_how_far_they_came(tmp_path)
         await c.put(when={"cron": "0 2 * * *"})
         plan = await c.ask(PlanBackfill("default", "s", 1_690_000_000.0, 1_699_000_000.0, 1, False))
         await c.ask(PutBackfill("default", "s", "b", plan.backfill))
-        await c.cluster.coordinator.propose(BeginAgain())
+        await c.cluster.coordinator.propose(ResumeAfterRestore())
         [view] = await c.ask(ListBackfills("default", "s"))
         assert view.backfill.status == "paused"

@@ -14,15 +14,23 @@ from typing import Any
 import pytest
 from click.shell_completion import BashComplete
 
-from cli.due_times import clock_text, decision_rows, due_rows, in_text, starts_text, ways_out
 from cli.main import commands as cli
-from node.features.schedules import state as commands
-from node.features.schedules.rows import PLACES, Line
+from cli.triggers.schedule_output import (
+    clock_text,
+    decision_rows,
+    recovery_hints,
+    scheduled_time_rows,
+    starts_text,
+    time_until_text,
+)
+from node.features.triggers import state as commands
+from node.features.triggers.rows import SCHEDULE_PROGRESS, ScheduleLogEntry
 from tests.features.schedules.conftest import Office
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command, Result
+from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime
+from thaiyyal.api.triggers.schedules import ScheduleLogEntry as Decision
 from thaiyyal.client import Client
-from thaiyyal.schedules import Decision, DueTime, Schedule
 
 NIGHTLY = {"workflow": "report", "when": {"cron": "30 2 * * *", "zone": "Europe/Berlin"}}
 
@@ -160,12 +168,12 @@ async def test_a_long_list_of_due_times_goes_on_where_it_ended(schedules: Comman
 
 def test_a_due_time_after_a_clock_change_says_so() -> None:
     dues = [
-        DueTime("2027-03-27T08:00:00+01:00"),
-        DueTime("2027-03-28T08:00:00+02:00"),
-        DueTime("2027-03-29T08:00:00+02:00", starts_at="2027-03-29T08:02:36+02:00"),
-        DueTime("2027-04-30T08:00:00+02:00", starts_at="2027-05-03T08:00:00+02:00", moved="to 2027-05-03 08:00: 1 May"),
+        ScheduledTime("2027-03-27T08:00:00+01:00"),
+        ScheduledTime("2027-03-28T08:00:00+02:00"),
+        ScheduledTime("2027-03-29T08:00:00+02:00", starts_at="2027-03-29T08:02:36+02:00"),
+        ScheduledTime("2027-04-30T08:00:00+02:00", starts_at="2027-05-03T08:00:00+02:00", moved="to 2027-05-03 08:00: 1 May"),
     ]  # fmt: skip
-    assert [detail for _, detail in due_rows(dues)] == [
+    assert [detail for _, detail in scheduled_time_rows(dues)] == [
         "",
         transcribed("1 h"),
         transcribed("08:02:36"),
@@ -175,7 +183,7 @@ def test_a_due_time_after_a_clock_change_says_so() -> None:
 
 def test_what_is_due_within_a_minute_is_not_told_as_now() -> None:
     now = datetime.fromisoformat("2027-01-04T08:00:11Z")
-    assert [in_text(f"2027-01-04T{time}Z", now) for time in ("08:01", "08:00", "09:10")] == [
+    assert [time_until_text(f"2027-01-04T{time}Z", now) for time in ("08:01", "08:00", "09:10")] == [
         "in 49 s",
         "now",
         "in 1 h",
@@ -193,7 +201,9 @@ async def test_the_list_says_of_a_due_time_that_it_will_be_skipped(
 
 def test_the_start_of_a_moved_due_time_is_when_it_was_moved_to() -> None:
     now = datetime.fromisoformat("2027-01-04T08:00Z")
-    moved = DueTime("2027-01-10T08:00Z", starts_at="2027-01-08T08:00Z", moved="to 2027-01-08 08:00: Sunday")
+    moved = ScheduledTime(
+        "2027-01-10T08:00Z", starts_at="2027-01-08T08:00Z", moved="to 2027-01-08 08:00: Sunday"
+    )
     assert starts_text([moved], now) == "in 4 d"
     assert starts_text([], now) == ""
 
@@ -252,12 +262,12 @@ async def test_the_log_goes_on_by_pages_and_tells_how_to_make_up_for_the_last_on
 ) -> None:
     await schedules("put", "nightly", "--workflow", "report", "--cron", "0 2 * * *")
     key, moment = ("default", "nightly"), datetime(2027, 1, 3, 2, tzinfo=UTC).timestamp()
-    place = PLACES.of(office.leader.state)[key]
-    moved = commands.Moved(place.mark, place.start, place.time, place.rules)
+    place = SCHEDULE_PROGRESS.of(office.leader.state)[key]
+    moved = commands.SchedulePosition(place.mark, place.start, place.time, place.rules)
     for what, reason in (("skipped", "New Year"), ("missed", "no node could start it in time")):
-        line = Line(what, moment, moment, reason=reason)
+        line = ScheduleLogEntry(what, moment, moment, reason=reason)
         office.served.tenant.node.call(
-            office.leader.propose, commands.Decide(*key, place.mark, [line], moved)
+            office.leader.propose, commands.AdvanceSchedule(*key, place.mark, [line], moved)
         )
         moment += 86_400.0
     _, out, err = await schedules("log", "nightly", "--limit", "1")
@@ -291,8 +301,8 @@ def test_a_run_that_waits_and_lets_others_be_skipped_is_named() -> None:
     skipped = Decision("skipped", "2027-01-04T02:01:00Z", reason="execution e1 is still under way")
     run = Decision("started", "2027-01-04T02:00:00Z", execution_id="e1")
     schedule = Schedule("a", {}, "", 1, "", "", (), None, None, None, 0, (), waiting=1, at_risk="")
-    assert ways_out(schedule, [skipped, run]) == [transcribed("thaiyyal-node why e1")]
-    assert ways_out(replace(schedule, waiting=0), [skipped, run]) == []
+    assert recovery_hints(schedule, [skipped, run]) == [transcribed("thaiyyal-node why e1")]
+    assert recovery_hints(replace(schedule, waiting=0), [skipped, run]) == []
 
 
 async def test_run_waits_for_the_result_unless_it_is_told_not_to(schedules: Command) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.features.schedules.conftest import Office
 from tests.transcripts import transcribed
 from thaiyyal import ApiError, Client, SyncClient
-from thaiyyal.schedules import DueTime
+from thaiyyal.api.triggers.schedules import ScheduledTime
 
 NIGHTLY = {"workflow": "report", "when": {"cron": "30 2 * * *", "zone": "Europe/Berlin"}}
 
@@ -19,7 +19,7 @@ async def test_a_schedule_is_put_read_listed_paused_and_deleted(office: Office) 
     async with Client(office.address) as client:
         first = await client.schedules.put("nightly", NIGHTLY, if_revision=0)
         assert (first.revision, first.zone, first.definition) == (1, "Europe/Berlin", NIGHTLY)
-        assert first.next[0] == DueTime("2027-01-05T02:30:00+01:00")
+        assert first.next[0] == ScheduledTime("2027-01-05T02:30:00+01:00")
         assert await client.schedules.get("nightly") == first
         await client.schedules.put("weekly", {"workflow": "report", "when": {"every": "1w"}})
         [listed], more = await client.schedules.list(limit=1)
@@ -41,7 +41,7 @@ async def test_due_times_are_told_with_what_is_odd_about_them(office: Office) ->
         await client.calendars.put("office", {"closed": [{"on": "2027-01-06", "why": "Epiphany"}]})
         await client.schedules.put("nightly", {**NIGHTLY, "calendar": "office"})
         [first, *others] = await client.schedules.next("nightly", until=date(2027, 1, 7))
-        assert first == DueTime("2027-01-05T02:30:00+01:00")
+        assert first == ScheduledTime("2027-01-05T02:30:00+01:00")
         assert [due.closed for due in others] == ["Epiphany", ""]
         last = (await client.schedules.next("nightly", until=datetime(2027, 3, 28, 12, tzinfo=UTC)))[-1]
         assert last.note == transcribed("02:30")
@@ -150,7 +150,7 @@ async def test_programs_without_asyncio_have_the_same_calls(office: Office) -> N
 
 
 def test_both_clients_have_the_same_methods() -> None:
-    from thaiyyal.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
+    from thaiyyal.api.triggers.schedules import CalendarCalls, ScheduleCalls, SyncCalendars, SyncSchedules
 
     for calls, blocking in ((ScheduleCalls, SyncSchedules), (CalendarCalls, SyncCalendars)):
         names = {name for name in vars(calls) if not name.startswith("_")}

@@ -22,9 +22,9 @@ from urllib.request import Request, build_opener
 import pytest
 
 from node.api.senders import slack
-from node.coordinator.state.levels import LEVEL
-from node.features.schedules import written
-from node.features.schedules.definition import DefinitionInvalid, definition_of
+from node.coordinator.state.feature_levels import LEVEL
+from node.features.triggers import validation
+from node.features.triggers.definition import ScheduleInvalid, definition_of
 from node.identity.master_keys import new_key_text
 from tests.cluster_process import Cluster, running_cluster
 from tests.embedded_cluster import embedded_cluster
@@ -176,7 +176,7 @@ def result(cluster: Cluster, id: str) -> Any:
 def test_what_no_hook_can_be_is_refused_with_its_place(
     when: dict[str, Any], path: str, problem: Transcribed
 ) -> None:
-    with pytest.raises(DefinitionInvalid, check=problem) as refused:
+    with pytest.raises(ScheduleInvalid, check=problem) as refused:
         definition_of(json.dumps({"workflow": "w", "when": {"hook": True, **when}}).encode())
     assert refused.value.path == path
 
@@ -288,9 +288,9 @@ def test_slack_gets_a_quick_result_or_an_empty_200_and_its_events_get_202(
     button = b"payload=%7B%22type%22%3A%22block_actions%22%7D"
     assert from_slack(hook(cluster), button) == (200, b"")
     assert from_slack(hook(cluster), b'{"event_id": "Ev1"}')[0] == 202
-    monkeypatch.setattr(slack, "ANSWER_S", 30.0)
+    monkeypatch.setattr(slack, "RESPONSE_WAIT_S", 30.0)
     assert from_slack(hook(cluster, "text", answer=True), b"command=/hi") == (200, b"Hello <b>")
-    monkeypatch.setattr(slack, "ANSWER_S", 0.01)
+    monkeypatch.setattr(slack, "RESPONSE_WAIT_S", 0.01)
     slow = hook(cluster, "waits", answer=True)
     assert from_slack(slow, b"command=/hi") == (200, b"")
     rejecting = {"workflow": "waits", "when": {"hook": True}, "concurrency": {"on_full": "reject"}}
@@ -309,7 +309,7 @@ def test_an_hmac_in_a_named_header_is_verified(cluster: Cluster) -> None:
 def test_an_hmac_in_a_named_header_waits_until_all_nodes_are_upgraded(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(written, "LEVEL_0_23", LEVEL + 1)
+    monkeypatch.setattr(validation, "LEVEL_0_23", LEVEL + 1)
     when = {"hook": True, "signed": {"header": "X-Signature", "hmac": "sha256"}}
     assert asked(cluster, "PUT", "/v1/schedules/early", {"workflow": "body", "when": when}).status == 409
 

@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 from msgspec import json as msgspec_json
 
-from node.features.schedules import background
-from node.features.schedules.deciding import Schedules
-from node.features.schedules.definition import definition_of
-from node.features.schedules.looking import due_before
-from node.features.schedules.questions import ListSchedules, NextTimes
-from node.features.schedules.rows import Schedule
-from node.features.schedules.when import Mark, calendar_of
-from node.features.schedules.when.calendar import Calendar
+from node.features.triggers import background
+from node.features.triggers.definition import definition_of
+from node.features.triggers.lookups import previous_scheduled_time
+from node.features.triggers.queries import ListScheduledTimes, ListSchedules
+from node.features.triggers.recurrence import Watermark, parse_calendar
+from node.features.triggers.recurrence.calendar import BusinessCalendar
+from node.features.triggers.rows import Schedule
+from node.features.triggers.run_lifecycle import ScheduleRows
 from tests.features.schedules.rig import scheduled
 from tests.unit.coordinator.dispatch_rig import virtual
 
@@ -48,7 +48,7 @@ async def test_others_have_their_turns_while_many_due_times_are_listed(tmp_path)
     async with scheduled(tmp_path) as c:
         for number in range(200):
             await c.put(f"s{number}", when={"cron": "* * * * *"})
-        assert await turns_during(c.ask(NextTimes("default", "s0", None, 1000))) > 10
+        assert await turns_during(c.ask(ListScheduledTimes("default", "s0", None, 1000))) > 10
         assert await turns_during(c.ask(ListSchedules("default", 500, None))) > 3
 
 
@@ -81,7 +81,7 @@ class Counted:
         self.zone = rule.zone
         self.asked = 0
 
-    def after(self, mark: Mark) -> Any:
+    def after(self, mark: Watermark) -> Any:
         self.asked += 1
         return self._rule.after(mark)
 
@@ -101,7 +101,9 @@ def test_the_due_time_before_one_is_found_with_few_looks(when: Any, time: str, b
     known = definition_of(msgspec_json.encode({"workflow": "w", "when": when}))
     assert known.rule is not None
     counted = Counted(known.rule)
-    found = due_before(replace(known, rule=counted), datetime.fromisoformat(f"{time}Z").timestamp())
+    found = previous_scheduled_time(
+        replace(known, rule=counted), datetime.fromisoformat(f"{time}Z").timestamp()
+    )
     assert f"{datetime.fromtimestamp(found, UTC):%FT%T}".removesuffix(":00") == before
     assert counted.asked < 80
 
@@ -109,24 +111,26 @@ def test_the_due_time_before_one_is_found_with_few_looks(when: Any, time: str, b
 def test_a_due_time_moves_over_ten_thousand_closed_days_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     first = datetime(2027, 1, 4)  # noqa: DTZ001 - local time
     days = [datetime.fromordinal(first.toordinal() + number) for number in range(10_000)]
-    calendar = calendar_of({"open": ["MON"], "closed": [{"on": f"{day:%F}"} for day in days]})
+    calendar = parse_calendar({"open": ["MON"], "closed": [{"on": f"{day:%F}"} for day in days]})
     looked = []
-    closed_at = Calendar._closed_at
-    monkeypatch.setattr(Calendar, "_closed_at", lambda *given: looked.append(1) or closed_at(*given))
+    closed_at = BusinessCalendar._closure_index
+    monkeypatch.setattr(
+        BusinessCalendar, "_closure_index", lambda *given: looked.append(1) or closed_at(*given)
+    )
     assert f"{calendar.next_open(days[10].replace(hour=8)):%F %R}" == "2054-05-25 08:00"
     assert f"{calendar.previous_open(days[-10].replace(hour=8)):%F %R}" == "2026-12-28 08:00"
     assert len(looked) < 50
 
 
 def test_a_circle_is_looked_for_in_little_memory_however_many_come_after_each_other() -> None:
-    schedules = Schedules()
+    schedules = ScheduleRows()
     for number in range(3000):
         after = [f"s{number - back}" for back in range(1, 11) if number >= back]
         schedules["t", f"s{number}"] = Schedule(b"", b"", 1, 0.0, "", "w", after, "", 0)
     tracemalloc.start()
     try:
-        assert schedules.circle(("t", "new"), ["s2999"]) == []
-        circle = schedules.circle(("t", "s0"), ["s20"])
+        assert schedules.find_cycle(("t", "new"), ["s2999"]) == []
+        circle = schedules.find_cycle(("t", "s0"), ["s20"])
         assert circle[0] == circle[-1] == "s0"
         assert tracemalloc.get_traced_memory()[1] < 5_000_000
     finally:

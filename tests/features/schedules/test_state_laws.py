@@ -13,18 +13,17 @@ from msgspec import json as msgspec_json
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply, outstanding
-from node.coordinator.state.effects import Finished
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.members import Paused
 from node.coordinator.state.state import Execution, Gate, State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
-from node.features.schedules import questions as q
-from node.features.schedules.deciding import SCHEDULES
-from node.features.schedules.rows import PLACES, Line, Moved
-from node.features.schedules.state import Decide as DecideCommand
-from node.features.schedules.state import PauseSchedule as PauseCommand
+from node.features.triggers import queries as q
+from node.features.triggers.rows import SCHEDULE_PROGRESS, ScheduleLogEntry, SchedulePosition
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.state import AdvanceSchedule, PauseScheduleCommand
 from tests.features.schedules.state_play import TENANT, Play
 from tests.property.coordinator.test_all_tables import contents
 from tests.transcripts import transcribed
@@ -53,7 +52,7 @@ def test_what_the_store_holds_goes_on_as_the_state_that_it_was(script: bytes, fl
     memory = Path("/dev/shm")
     with tempfile.TemporaryDirectory(dir=memory if memory.exists() else None) as directory:
         store = LiveStore(Path(directory) / "live.db", tables=schema().tables)
-        state, ended, accepted = schema().state(), list[Finished](), 0
+        state, ended, accepted = schema().state(), list[FinishedExecution](), 0
         for index, entry in enumerate(play.machine.log, start=1):
             ended += _apply(state, entry)
             if index in flushes or index == 1:
@@ -72,7 +71,7 @@ def test_what_the_store_holds_goes_on_as_the_state_that_it_was(script: bytes, fl
     assert set(outstanding(loaded)[1]) == set(outstanding(state)[1])
 
 
-def _apply(state: State, entry: bytes) -> list[Finished]:
+def _apply(state: State, entry: bytes) -> list[FinishedExecution]:
     batch = schema().decode(entry)
     assert isinstance(batch, c.Batch)
     return apply(state, batch).finished
@@ -99,7 +98,7 @@ def run_of(play: Play, name: str) -> Execution:
     return list(runs.values())[-1]
 
 
-def runs(play: Play, name: str) -> list[Line]:
+def runs(play: Play, name: str) -> list[ScheduleLogEntry]:
     return [line for line in play.of((TENANT, name)) if line.what == "started"]
 
 
@@ -161,7 +160,7 @@ def test_a_run_of_the_past_leaves_the_next_one_the_time_that_it_does_not_cover()
     play = Play(b"")
     put(play, "a", start_within="1s")
     pass_time(play, 250.0, A)  # to 22:17:30
-    missed, since = play.books[A].due[1], PLACES.of(play.state)[A].since
+    missed, since = play.books[A].due[1], SCHEDULE_PROGRESS.of(play.state)[A].since
     play.run_now(A, missed)
     play.end(run_of(play, "a"), well=True)
     pass_time(play, 30.0, A)
@@ -183,7 +182,9 @@ def test_a_pause_holds_also_what_the_leader_was_about_to_start():
     put(play, "a")
     pass_time(play, 60.0)
     start = play.next_decision(A)
-    play.do(PauseCommand(*A, PLACES.of(play.state)[A].mark, Paused(0.0, "ann", "holidays")))
+    play.do(
+        PauseScheduleCommand(*A, SCHEDULE_PROGRESS.of(play.state)[A].mark, PauseInfo(0.0, "ann", "holidays"))
+    )
     play.do(start)
     assert not play.state.executions
     assert [(line.what, line.reason) for line in play.of(A)] == [("skipped", transcribed("ann", "holidays"))]
@@ -195,8 +196,8 @@ def test_what_a_run_waits_for_is_over_when_that_is_not_due_in_its_time_any_more(
     put(play, "b", after=["a"])
     pass_time(play, 130.0, B)  # to 22:15:30
     assert run_of(play, "b").gate == Gate.AFTER
-    mark = PLACES.of(play.state)[A].mark
-    play.do(DecideCommand(*A, mark, [], Moved(mark, 1_700_001_000.0, 1_700_001_000.0, "newer")))
+    mark = SCHEDULE_PROGRESS.of(play.state)[A].mark
+    play.do(AdvanceSchedule(*A, mark, [], SchedulePosition(mark, 1_700_001_000.0, 1_700_001_000.0, "newer")))
     assert run_of(play, "b").gate == Gate.OPEN
 
 

@@ -8,20 +8,20 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.operations import Retry
-from node.coordinator.state.effects import Recorded
+from node.coordinator.operations import RetryOperation
+from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, NotFound, Overloaded, RequestInvalid
-from node.features.schedules import background
-from node.features.schedules.deciding import SCHEDULES
-from node.features.schedules.plan import next_step
-from node.features.schedules.questions import ListSchedules
-from node.features.schedules.rows import PLACES
+from node.features.triggers import background
+from node.features.triggers.planner import next_step
+from node.features.triggers.queries import ListSchedules
+from node.features.triggers.rows import SCHEDULE_PROGRESS
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.language import codec
 from tests.features.schedules.rig import TOLD, WORK, scheduled
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from tests.unit.coordinator.plans import done, failed
-from workflow import codec
 
 
 def fails_while(failing):
@@ -116,7 +116,7 @@ async def test_an_hourly_and_a_daily_schedule_run_in_order_over_a_clock_change_a
         failing.clear()
         failed = (await c.lines("import"))[-1]
         assert failed.status == "failed"
-        await c.cluster.coordinator.operate(failed.execution_id, Retry(), key="again")
+        await c.cluster.coordinator.operate(failed.execution_id, RetryOperation(), key="again")
         await c.cluster.until(lambda: x.status == "completed")
         order = [e.id for e in c.ended]
         assert order.index(failed.execution_id) < order.index(report.execution_id)
@@ -251,7 +251,7 @@ async def test_a_change_waits_until_a_new_leader_knows_more_than_its_own_clock(t
         second.clock.wall_offset += 7200.0
         second.set_wall(lambda: float("-inf"))
         rung: list[str] = []
-        second.leader.alarms.listeners["schedules"] = rung.extend
+        second.leader.timers.listeners["schedules"] = rung.extend
         c.cluster.elect("v2")
         await c.cluster.until(lambda: second.is_leading)
         asyncio.get_running_loop().call_later(1.0, second.set_wall, known)
@@ -349,8 +349,8 @@ async def test_every_goes_on_counting_when_it_is_put_again(tmp_path):
 async def test_a_due_time_whose_alarm_rang_before_the_clocks_went_back_comes_again(tmp_path):
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 * * * *"})
-        alarms = c.cluster.coordinator.leader.alarms
-        c.keepers["v1"].look_at([("default", "s")])
+        alarms = c.cluster.coordinator.leader.timers
+        c.keepers["v1"].enqueue([("default", "s")])
         alarms.clear()  # as if it had rung
         await asyncio.sleep(1.0)
         assert len(alarms) >= 1
@@ -405,7 +405,7 @@ async def test_a_due_time_survives_a_clock_that_is_set_back_when_its_alarm_has_r
     async with scheduled(tmp_path) as c:
         await c.put(when={"cron": "0 * * * *"})
         leader = c.cluster.coordinator
-        alarms, steps = leader.leader.alarms, [-600.0]
+        alarms, steps = leader.leader.timers, [-600.0]
         rung = alarms.listeners["schedules"]
 
         def set_back(rows):
@@ -442,8 +442,8 @@ async def test_a_line_that_is_written_while_the_log_is_read_is_shown_once(tmp_pa
         await c.pause()
         await c.sleep_until("2023-11-15T01:30Z")
         leader = c.cluster.coordinator
-        place = PLACES.of(leader.state)["default", "s"]
-        written = Recorded("schedules/default/s", place.number, 0, 0.0, encode(place.open))
+        place = SCHEDULE_PROGRESS.of(leader.state)["default", "s"]
+        written = FeatureRecord("schedules/default/s", place.number, 0, 0.0, encode(place.open))
 
         async def recorded(owner, **_):
             return [written]

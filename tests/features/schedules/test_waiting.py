@@ -6,13 +6,13 @@ import asyncio
 
 from msgspec.structs import replace
 
-from node.coordinator.operations import Retry
+from node.coordinator.operations import RetryOperation
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Gate
+from node.language.messages import Concurrency
 from tests.features.schedules import rig
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from tests.unit.coordinator.plans import done
-from workflow.messages import Concurrency
 
 
 @virtual
@@ -28,7 +28,7 @@ async def test_one_that_failed_before_it_began_waits_again_when_it_is_retried(tm
         [line] = await c.lines("report")
         assert line.status == "failed"
         coordinator = c.cluster.coordinator
-        await coordinator.operate(line.execution_id, Retry())
+        await coordinator.operate(line.execution_id, RetryOperation())
         run = coordinator.state.executions[line.execution_id]
         assert (run.gate, run.attempts) == (Gate.SLOT, {})
         check_invariants(coordinator.state)

@@ -16,11 +16,11 @@ import pytest
 from node import clocks
 from node.errors import RequestInvalid, ThaiyyalError
 from node.features.secrets.background import LinkedSecrets
-from node.features.secrets.places import place_of
-from node.identity.authority import Authority, make_key_and_csr
-from node.worker.door import Door, Visit
+from node.features.secrets.locations import parse_secret_location
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.worker.broker.access_broker import AccessBroker, AccessSession
+from node.worker.broker.secret_stores import SecretStoresInvalid, hidden_store_paths, read_stores
 from node.worker.messages import SegmentKind
-from node.worker.secret_stores import StoresInvalid, hidden_of, read_stores
 from tests.transcripts import transcribed
 
 
@@ -34,8 +34,8 @@ class Node:
 
     def __init__(self, folder, stores, own=()):
         self.place = ""
-        self.door = Door(self)
-        self.door.serve("token", self._token)
+        self.door = AccessBroker(self)
+        self.door.register_provider("token", self._token)
         self.part = LinkedSecrets(self.door, self, declared(folder, stores), own)
 
     def links(self, tenant):
@@ -52,19 +52,21 @@ class Node:
 
     def visit(self, tenant="shop"):
         frame = SimpleNamespace(tenant=tenant, workflow="refund")
-        return Visit(frame, ("x", 0, (), 1), SegmentKind(False, "a", "a", 1, 2, python_steps=("a", "b")))
+        return AccessSession(
+            frame, ("x", 0, (), 1), SegmentKind(False, "a", "a", 1, 2, python_steps=("a", "b"))
+        )
 
     async def read(self, place, tenant="shop", step="a"):
         """The secret, or `CODE: TEXT`, or `waits: TEXT`."""
         self.place, visit, told = place, self.visit(tenant), asyncio.Future()
 
         def on_wait(_):
-            is_only_slow = visit.waits_for and not self.part._trouble(tenant, "it")
+            is_only_slow = visit.waits_for and not self.part._outage_reason(tenant, "it")
             if not told.done() and not is_only_slow:
                 told.set_result(visit.waits_for)
 
         visit.on_wait = on_wait
-        work = visit.run(self.door.give(visit, step, "secret", "it"))
+        work = visit.run(self.door.handle_request(visit, step, "secret", "it"))
         try:
             await asyncio.wait([work, told], return_when=asyncio.FIRST_COMPLETED)
             return f"waits: {told.result()}" if told.done() and told.result() else await work
@@ -108,7 +110,7 @@ class Node:
 )
 def test_a_place_that_could_lead_elsewhere_is_refused(text):
     with pytest.raises(RequestInvalid) as refused:
-        place_of(text)
+        parse_secret_location(text)
     assert "hunter2" not in refused.value.message
 
 
@@ -116,7 +118,7 @@ def test_a_place_that_could_lead_elsewhere_is_refused(text):
     "text", ["file:.dockerconfigjson#*", "vault:kv/auth/db#pass-word", "aws:arn:aws:x:1:a/b-C"]
 )
 def test_other_places_stay_as_they_are_written(text):
-    assert str(place_of(text)) == text
+    assert str(parse_secret_location(text)) == text
 
 
 @pytest.mark.parametrize(
@@ -143,7 +145,7 @@ def test_other_places_stay_as_they_are_written(text):
     ],
 )
 def test_a_file_of_stores_that_is_wrong_says_where_and_why(tmp_path, stores, words):
-    with pytest.raises(StoresInvalid) as refused:
+    with pytest.raises(SecretStoresInvalid) as refused:
         declared(tmp_path, stores)
     assert str(refused.value) == words
 
@@ -158,14 +160,14 @@ def test_a_file_of_stores_that_is_wrong_says_where_and_why(tmp_path, stores, wor
 )
 def test_a_file_of_stores_is_not_half_read(tmp_path, text, words):
     (tmp_path / "stores.json").write_text(text)
-    with pytest.raises(StoresInvalid, check=words):
+    with pytest.raises(SecretStoresInvalid, check=words):
         read_stores(tmp_path / "stores.json", {})
 
 
 def test_folders_of_stores_are_named_for_walls_to_hide(tmp_path):
     stores = {"file": {"folder": {"env": "HERE"}}, "command": {"run": ["true"], "hidden": ["keys"]}}
     found = declared(tmp_path, stores, HERE="/run/credentials/{tenant}/x")
-    assert list(hidden_of(found.values())) == ["/run/credentials", str(tmp_path / "keys")]
+    assert list(hidden_store_paths(found.values())) == ["/run/credentials", str(tmp_path / "keys")]
 
 
 @pytest.fixture
@@ -279,9 +281,9 @@ async def test_no_token_is_asked_for_an_attempt_that_is_over(tmp_path):
         asking.set_result(asyncio.current_task())
         await asyncio.Future()
 
-    node.door.serve("token", without_a_leader)
+    node.door.register_provider("token", without_a_leader)
     node.place, visit = "command:db", node.visit()
-    visit.run(node.door.give(visit, "a", "secret", "it"))
+    visit.run(node.door.handle_request(visit, "a", "secret", "it"))
     task = await asking
     visit.end()
     await asyncio.wait([task], timeout=5)
@@ -360,7 +362,7 @@ async def test_each_request_names_the_namespace_and_no_other_name_leads_to_vault
 
 @pytest.mark.parametrize("has_tls", [True, False])
 async def test_a_standby_is_followed_to_its_leader_but_not_out_of_tls(tmp_path, has_tls):
-    authority, (key, request) = Authority.found("vault"), make_key_and_csr("vault")
+    authority, (key, request) = CertificateAuthority.create("vault"), make_key_and_csr("vault")
     (tmp_path / "ca.crt").write_bytes(authority.ca_cert)
     (tmp_path / "own.pem").write_bytes(authority.sign(request, "vault", hosts=["127.0.0.1"]) + key)
     tls, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []

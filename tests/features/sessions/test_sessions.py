@@ -10,16 +10,16 @@ from urllib.error import HTTPError
 
 import pytest
 
-from node.api.authentication import Unauthenticated
-from node.coordinator.state.levels import LEVEL_0_23
+from node.api.auth.authentication import Unauthenticated
+from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.refusal import Refusal
-from node.features.sessions import background, state
-from node.features.sessions.background import CACHE_S, SessionService
-from node.features.sessions.state import IDLE_S, LIFETIME_S, Session, Sessions
+from node.features.access.sessions import background, state
+from node.features.access.sessions.background import CACHE_S, SessionService
+from node.features.access.sessions.state import IDLE_S, LIFETIME_S, ConsoleSession, ConsoleSessions
 from tests.embedded_node import EmbeddedNode, Endpoint, Tenant, embedded_node
 from tests.issuer import Issuer, running_issuer
+from thaiyyal._transport.login_store import parse_login, save_login
 from thaiyyal.client import SyncClient
-from thaiyyal.kept_logins import keep_login, login_of
 
 
 class Holder(Endpoint):
@@ -70,14 +70,14 @@ def test_each_login_gets_a_new_token_that_logout_ends(tenant: Tenant, is_local: 
 @pytest.mark.parametrize("is_local", [False, True])
 def test_an_idle_session_is_rejected(tenant: Tenant, is_local: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     session = log_in(tenant.node if is_local else tenant)
-    service = tenant.node.api.node.part(SessionService)
+    service = tenant.node.api.node.service(SessionService)
     for idle_s, status in ((IDLE_S - 300, 200), (IDLE_S + 300, 401)):
         monkeypatch.setattr(service, "wall", lambda idle_s=idle_s: time.time() + idle_s)
         assert session.status() == status
 
 
 def test_renewals_extend_a_session_up_to_its_lifetime() -> None:
-    sessions = Sessions()
+    sessions = ConsoleSessions()
     assert sessions.create("a", "ann", 0.0).expires_at == 3600.0
     for now in range(3000, int(LIFETIME_S), 3000):
         assert sessions.renew("a", now).expires_at == min(now + 3600.0, 43_200.0)
@@ -90,7 +90,7 @@ def test_renewals_extend_a_session_up_to_its_lifetime() -> None:
 def test_the_number_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state, "sessions_per_token_max", 2)
     monkeypatch.setattr(state, "sessions_max", 3)
-    sessions = Sessions()
+    sessions = ConsoleSessions()
     for now, (digest, token_id) in enumerate(("aA", "bB", "cA", "dA")):
         sessions.create(digest, token_id, now)
     assert list(sessions) == ["b", "c", "d"]
@@ -119,7 +119,7 @@ def test_logout_revokes_the_jwt(
     login = {"token": first, "expires_in_s": 600, "refresh_token": None, "subject": "jwt:ann"}
     with SyncClient(node.address) as client:
         (tmp_path / "thaiyyal-node").mkdir(mode=0o700, exist_ok=True)
-        keep_login(login_of(login, [node.address]))
+        save_login(parse_login(login, [node.address]))
         client.logins.log_out()  # Ann has roles in two tenants, and names neither.
     statuses = [Holder(node, each).status("POST", "/v1/sessions") for each in (first, same, other)]
     assert statuses == [401, 401, 409]
@@ -137,7 +137,7 @@ def test_an_access_review_locks_out_a_user_whose_jwt_is_still_valid(
 
 async def test_a_worker_caches_lookups_briefly(monkeypatch: pytest.MonkeyPatch) -> None:
     now, level = 0.0, LEVEL_0_23
-    responses: list[Any] = [Session("ann", time.time(), time.time()), None, False, True]
+    responses: list[Any] = [ConsoleSession("ann", time.time(), time.time()), None, False, True]
     monkeypatch.setattr(background.clocks, "elapsed", lambda: now)
 
     async def ask(question: Any, *, stale: bool = False) -> Any:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from node.errors import NotFound
-from node.features.statistics.questions import GetDefinition, GetStatistics
-from node.features.statistics.summary import Ran, percentile, statistics_of
+from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics
+from node.features.executions.statistics.summary import ExecutionTiming, compute_statistics, percentile
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.plans import chain, done, failed
 from tests.unit.coordinator.rig import running
@@ -16,20 +16,20 @@ ONE = chain(1)
 
 async def test_the_definition_and_inputs_of_an_execution_are_found_live_and_in_history(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=lambda task: None) as rig:
-        ask = engine_of(rig.engine).ask
+        ask = engine_of(rig.engine).call_leader
         (view,) = await rig.engine.start([rig.request(inputs=b"\x81\xa1n\x03")])
-        live = await ask(GetDefinition(view.id))
+        live = await ask(GetExecutionDefinition(view.id))
         assert live.payload == (
             await rig.engine.fetch_plan(rig.engine.replica.state.executions[view.id].plan)
         )
         assert live.inputs == b"\x81\xa1n\x03"
         rig.workers.finish(rig.workers.seen[0], done(ONE, 0))
         await rig.engine.get(view.id, wait_s=5)
-        assert await ask(GetDefinition(view.id)) == live
+        assert await ask(GetExecutionDefinition(view.id)) == live
         await rig.engine.flush()
-        assert await ask(GetDefinition(view.id)) == live
+        assert await ask(GetExecutionDefinition(view.id)) == live
         with pytest.raises(NotFound):
-            await ask(GetDefinition("nope"))
+            await ask(GetExecutionDefinition("nope"))
 
 
 async def test_statistics_count_each_execution_once_wherever_it_is(tmp_path):
@@ -37,7 +37,7 @@ async def test_statistics_count_each_execution_once_wherever_it_is(tmp_path):
         return failed() if int(task.execution_id, 16) % 3 == 0 else done(ONE, 0)
 
     async with running(tmp_path, {"plan": ONE}, behave=behave) as rig:
-        ask = engine_of(rig.engine).ask
+        ask = engine_of(rig.engine).call_leader
         for number in range(1, 10):
             await rig.run()
             if number == 5:
@@ -51,12 +51,12 @@ async def test_statistics_count_each_execution_once_wherever_it_is(tmp_path):
 
 def test_only_what_falls_into_the_time_counts_in_its_part():
     executions = [
-        Ran("w", "completed", created_at=95.0, finished_at=104.0),  # accepted before
-        Ran("w", "", created_at=110.0, finished_at=0.0),  # still lives
-        Ran("w", "failed", created_at=115.0, finished_at=120.0),  # at the very end
-        Ran("v", "cancelled", created_at=101.0, finished_at=102.0),
+        ExecutionTiming("w", "completed", created_at=95.0, finished_at=104.0),  # accepted before
+        ExecutionTiming("w", "", created_at=110.0, finished_at=0.0),  # still lives
+        ExecutionTiming("w", "failed", created_at=115.0, finished_at=120.0),  # at the very end
+        ExecutionTiming("v", "cancelled", created_at=101.0, finished_at=102.0),
     ]
-    found = statistics_of(executions, since=100.0, window_s=20.0, parts=2, is_sample=False)
+    found = compute_statistics(executions, since=100.0, window_s=20.0, parts=2, is_sample=False)
     assert (found.accepted, found.completed, found.failed) == ([1, 2], [1, 0], [0, 1])
     assert [
         (one.workflow_id, one.completed, one.failed, one.others, one.p50_s) for one in found.workflows

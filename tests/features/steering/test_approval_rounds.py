@@ -11,16 +11,16 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from node.replaying.questions.lent import Links
-from node.values.signal_links import Bound, links_of
+from node.features.debugging.replay.requests.services import ReplaySignedLinks
+from node.language import codec
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.values.signed_links import LinkClaims, link_signer_for
 from tests.embedded_node import Tenant
 from tests.scenario.level2.test_running import edges, node
 from tests.waiting import eventually
-from thaiyyal.connection import Connection
-from workflow import codec
-from workflow.findings import findings
-from workflow.payload import load
-from workflow.plan import compile_plan
+from thaiyyal._transport.connection import ClusterConnection
 
 YES = '{"approved": true}'
 
@@ -91,33 +91,36 @@ def test_a_link_to_a_plain_approval_decides_only_its_own_item(tenant: Tenant) ->
 
 def test_validation_warns_only_about_rounds_that_share_a_signal() -> None:
     def warned(workflow: dict[str, Any]) -> bool:
-        return "nodes[2]" in [each.path for each in findings(compile_plan(load(workflow)))]
+        return "nodes[2]" in [each.path for each in lint_workflow(compile_plan(load(workflow)))]
 
     assert warned(refunds())
     assert not warned(refunds(name="refund-{{ item }}"))
     assert not warned(refunds() | {"edges": edges("loop.item>inside", "loop.done>boss")})
 
 
-@pytest.mark.parametrize("bound", [Bound(), Bound(round=("boss", (1,)))], ids=["0.22.0", "current"])
-def test_a_replay_returns_the_recorded_link_of_a_round(bound: Bound) -> None:
-    recorded = links_of(b"key", "https://flows.example.org", "e1").address("approval:boss", bound)
+@pytest.mark.parametrize("bound", [LinkClaims(), LinkClaims(round=("boss", (1,)))], ids=["0.22.0", "current"])
+def test_a_replay_returns_the_recorded_link_of_a_round(bound: LinkClaims) -> None:
+    recorded = link_signer_for(b"key", "https://flows.example.org", "e1").url("approval:boss", bound)
     plan = compile_plan(load(refunds()))
     step = next(each.index for each in plan.steps if each.id == "inside")
-    assert Links("e1", lambda: [codec.encode(recorded)]).of(plan, step, (1,))("approval:boss") == recorded
+    assert (
+        ReplaySignedLinks("e1", lambda: [codec.encode(recorded)]).of(plan, step, (1,))("approval:boss")
+        == recorded
+    )
 
 
 def test_the_cli_sends_signals_to_a_node_without_require_path(
     tenant: Tenant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    call = Connection.call
+    call = ClusterConnection.call
 
-    async def as_before(self: Connection, method: str, path: str, **options: Any) -> Any:
+    async def as_before(self: ClusterConnection, method: str, path: str, **options: Any) -> Any:
         if "require_path" in (options.get("body") or {}):
             options["body"] = {**options["body"], "unknown": True}
         return await call(self, method, path, **options)
 
     with tenant.client() as client:
         id = client.start({"language": 2, "nodes": [node("boss", "approval")], "edges": []}).id
-        monkeypatch.setattr(Connection, "call", as_before)
+        monkeypatch.setattr(ClusterConnection, "call", as_before)
         assert tenant.cli("signal", id, "approval:boss", "--payload", YES).returncode == 0
         assert client.get(id, wait_s=20).status == "completed"

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from node.api.questions import Signal
+from node.api.shared.queries import SendSignal
 from node.errors import Overloaded
+from node.language.codec import decode
 from tests.api_server import HOLD, Served
 from tests.waiting import until
-from workflow.codec import decode
 
 NUMBER = {"nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
 
@@ -41,7 +41,7 @@ async def test_a_signal_reaches_the_engine_with_its_value_and_key(served: Served
     status, answer = await post(served, path, json={"payload": {"n": [1, "x"]}, "key": "k1"})
     assert (status, answer["id"]) == (202, execution_id)
     assert answer["signal"] == {"taken": False, "waits": ["go"]}
-    [signal] = served.engine.received(Signal)
+    [signal] = served.engine.received(SendSignal)
     assert (signal.name, decode(signal.payload), signal.key) == ("approval:boss", {"n": [1.0, "x"]}, "k1")
 
 
@@ -49,7 +49,7 @@ async def test_a_signal_may_have_its_key_in_the_header_as_all_that_is_repeated(s
     path = f"/v1/executions/{await started(served, HOLD)}/signals/go"
     for key in ("k1", '"k1"'):
         await post(served, path, headers={"Idempotency-Key": key})
-    assert [each.key for each in served.engine.received(Signal)] == ["k1", "k1"]
+    assert [each.key for each in served.engine.received(SendSignal)] == ["k1", "k1"]
 
 
 async def test_a_signal_without_a_body_carries_null(served: Served) -> None:
@@ -57,7 +57,7 @@ async def test_a_signal_without_a_body_carries_null(served: Served) -> None:
     for options in ({}, {"data": b""}, {"json": {}}, {"json": {"payload": None}}):
         status, _ = await post(served, f"/v1/executions/{execution_id}/signals/other", **options)
         assert status == 202
-    assert [decode(each.payload) for each in served.engine.received(Signal)] == [None] * 4
+    assert [decode(each.payload) for each in served.engine.received(SendSignal)] == [None] * 4
 
 
 async def test_signals_to_what_is_unknown_or_has_ended_are_404_and_409(served: Served) -> None:
@@ -84,4 +84,4 @@ async def test_what_is_no_signal_is_a_400_that_names_the_place(served: Served, p
     status, problem = await post(served, f"/v1/executions/{execution_id}/signals/{path}", json=body)
     assert status == 400
     assert problem["detail"]
-    assert served.engine.received(Signal) == []
+    assert served.engine.received(SendSignal) == []

@@ -14,12 +14,12 @@ import pytest
 
 from node.cluster.leader_watch import LeaderWatch
 from node.errors import OutcomeUnknown, Unavailable
-from node.features.step_logs.background import StepLogs
-from node.features.step_logs.backup import LINES, install_logs
-from node.features.step_logs.gaps import reasons_for
-from node.features.step_logs.lines import Gathered, Look
-from node.features.step_logs.store import LogStore, StepLogSettings
-from node.links.calls import LINK_WAIT_S, Calls
+from node.features.executions.step_logs.background import StepLogService
+from node.features.executions.step_logs.backup import LINES, install_logs
+from node.features.executions.step_logs.gaps import reasons_for
+from node.features.executions.step_logs.lines import GatheredStepLogs, StepLogReadRequest
+from node.features.executions.step_logs.store import StepLogSettings, StepLogStore
+from node.peers.rpc import CONNECT_WAIT_S, PeerRpc
 from node.worker.messages import LogLine
 from tests.cluster_rig import Links, MemoryCalls
 
@@ -36,7 +36,7 @@ class TimedCalls(MemoryCalls):
 
     async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
         if peer in self._silent:
-            await asyncio.sleep(LINK_WAIT_S if timeout_s is None else min(timeout_s, LINK_WAIT_S))
+            await asyncio.sleep(CONNECT_WAIT_S if timeout_s is None else min(timeout_s, CONNECT_WAIT_S))
             raise Unavailable(f"there is no link to {peer}")
         try:
             async with asyncio.timeout(timeout_s):
@@ -51,9 +51,9 @@ class Nodes:
         self.silent: set[str] = set()
         self.watch = LeaderWatch()
         self.logs = {
-            name: StepLogs(
+            name: StepLogService(
                 node_id=name,
-                calls=cast(Calls, TimedCalls(self.links, name, self.silent)),
+                calls=cast(PeerRpc, TimedCalls(self.links, name, self.silent)),
                 watch=self.watch,
                 voters=lambda: frozenset(VOTERS),
                 data_dir=directory / name if name in VOTERS else None,
@@ -85,7 +85,7 @@ def said(text: str, execution_id: str | None = "e1") -> LogLine:
 async def test_every_node_tells_what_a_worker_printed_when_the_leader_is_gone(tmp_path: Path) -> None:
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
-        nodes.logs["w1"].take([said("one"), said("two"), said("no attempt", None)])
+        nodes.logs["w1"].on_step_logs([said("one"), said("two"), said("no attempt", None)])
         await nodes.logs["w1"].drain(10.0)
         assert await nodes.read("v1") == ["one", "two"]
         nodes.links.dead.add("v1")
@@ -100,18 +100,18 @@ async def test_a_standby_tells_what_the_voters_have(tmp_path: Path) -> None:
         watch.is_standby = lambda: True
         for each in (watch, nodes.watch):
             each.set("v1", 1)
-        calls = cast(Calls, MemoryCalls(nodes.links, "s1"))
-        nodes.logs["s1"] = StepLogs(
+        calls = cast(PeerRpc, MemoryCalls(nodes.links, "s1"))
+        nodes.logs["s1"] = StepLogService(
             node_id="s1", calls=calls, watch=watch, voters=frozenset, data_dir=tmp_path / "s1"
         )
-        nodes.logs["w1"].take([said("one")])
+        nodes.logs["w1"].on_step_logs([said("one")])
         await nodes.logs["w1"].drain(10.0)
         assert await nodes.read("s1") == ["one"]
 
 
 async def test_lines_wait_for_a_leader_and_the_number_that_waits_is_bounded(tmp_path: Path) -> None:
     async with running(tmp_path, outbox_bytes_max=400) as nodes:
-        nodes.logs["w1"].take([said(f"{number}") for number in range(10)])
+        nodes.logs["w1"].on_step_logs([said(f"{number}") for number in range(10)])
         nodes.watch.set("v1", 1)
         await nodes.logs["w1"].drain(10.0)
         *lines, notice = await nodes.logs["v1"].read("e1")
@@ -124,10 +124,10 @@ async def test_a_voter_that_was_away_tells_what_the_others_have(tmp_path: Path) 
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
         nodes.links.dead.add("v3")
-        nodes.logs["v1"].take([said("while v3 was away")])
+        nodes.logs["v1"].on_step_logs([said("while v3 was away")])
         await nodes.logs["v1"].drain(10.0)
         nodes.links.dead.clear()
-        nodes.logs["v2"].take([said("later")])
+        nodes.logs["v2"].on_step_logs([said("later")])
         await nodes.logs["v2"].drain(10.0)
         assert await nodes.read("v3") == ["while v3 was away", "later"]
 
@@ -138,7 +138,7 @@ async def test_a_voter_without_a_link_keeps_no_lines_from_the_others_and_their_r
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
         nodes.silent.add("v3")
-        nodes.logs["w1"].take([said("while v3 was away")])
+        nodes.logs["w1"].on_step_logs([said("while v3 was away")])
         await nodes.logs["w1"].drain(10.0)
         assert nodes.logs["w1"].figures()["dropped_total"] == 0
         found = await asyncio.gather(*map(nodes.read, ("v1", "v2", "w1")))
@@ -149,16 +149,16 @@ async def test_a_voter_without_a_link_keeps_no_lines_from_the_others_and_their_r
 async def test_a_follower_gets_each_line_once_and_the_last_ones_too(tmp_path: Path, name: str) -> None:
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
-        nodes.logs["w1"].take([said("before")])
+        nodes.logs["w1"].on_step_logs([said("before")])
         await nodes.logs["w1"].drain(10.0)
         ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heard: list[str] = []
         async for lines in nodes.logs[name].follow("e1", ended):
             heard += [line.text for line in lines]
             if heard == ["before"]:
-                nodes.logs["w1"].take([said("meanwhile")])
+                nodes.logs["w1"].on_step_logs([said("meanwhile")])
             elif heard == ["before", "meanwhile"] and not ended.done():
-                nodes.logs["w1"].take([said("at the end")])
+                nodes.logs["w1"].on_step_logs([said("at the end")])
                 ended.set_result(None)
         assert heard == ["before", "meanwhile", "at the end"]
 
@@ -171,7 +171,7 @@ async def reasons(nodes: Nodes, name: str, started_at: float) -> list[str]:
 async def test_a_reader_learns_when_too_few_voters_respond(tmp_path: Path) -> None:
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
-        nodes.logs["w1"].take([said("one")])
+        nodes.logs["w1"].on_step_logs([said("one")])
         await nodes.logs["w1"].drain(10.0)
         nodes.links.dead.add("v2")
         assert await reasons(nodes, "w1", time.time()) == []
@@ -185,31 +185,33 @@ async def test_a_reader_learns_when_too_few_voters_respond(tmp_path: Path) -> No
 async def test_a_backup_has_the_lines_that_the_leader_missed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.features.step_logs.background.BATCH_BYTES_MAX", 1)  # One line fills a page.
+    monkeypatch.setattr(
+        "node.features.executions.step_logs.background.BATCH_BYTES_MAX", 1
+    )  # One line fills a page.
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
         for text, dead in (("one", set()), ("two", {"v3"}), ("three", set())):
             nodes.links.dead.clear()
             nodes.links.dead.update(dead)
-            nodes.logs["w1"].take([said(text)])
+            nodes.logs["w1"].on_step_logs([said(text)])
             await nodes.logs["w1"].drain(10.0)
         frames = [frame async for frame in nodes.logs["v3"].backup_frames()]
     install_logs(tmp_path / "new", msgspec.msgpack.decode(msgspec.msgpack.encode(frames)))
-    with contextlib.closing(LogStore(tmp_path / "new" / "logs.db", StepLogSettings())) as store:
-        found = store.read(Look("e1"))
+    with contextlib.closing(StepLogStore(tmp_path / "new" / "logs.db", StepLogSettings())) as store:
+        found = store.read(StepLogReadRequest("e1"))
     assert sorted(line.text for line in found.lines) == ["one", "three", "two"]
-    assert reasons_for(Gathered(found.lines, [found.coverage]), time.time()) == []
+    assert reasons_for(GatheredStepLogs(found.lines, [found.coverage]), time.time()) == []
 
 
 async def test_a_backup_omits_the_lines_that_a_scrub_deleted_and_reports_them(tmp_path: Path) -> None:
     async with running(tmp_path) as nodes:
         nodes.watch.set("v1", 1)
-        nodes.logs["w1"].take([said("ann@example.org")])
+        nodes.logs["w1"].on_step_logs([said("ann@example.org")])
         await nodes.logs["w1"].drain(10.0)
-        with contextlib.closing(LogStore(tmp_path / "v1" / "logs.db", StepLogSettings())) as store:
-            store.drop_unsealed({"e1": time.time()})  # The other voters have not scrubbed their disks yet.
+        with contextlib.closing(StepLogStore(tmp_path / "v1" / "logs.db", StepLogSettings())) as store:
+            store.drop_unencrypted({"e1": time.time()})  # The other voters have not scrubbed their disks yet.
         frames = [frame async for frame in nodes.logs["v1"].backup_frames()]
     assert [rows for table, rows in frames if table == LINES] == [[], []]
     install_logs(tmp_path / "new", msgspec.msgpack.decode(msgspec.msgpack.encode(frames)))
-    with contextlib.closing(LogStore(tmp_path / "new" / "logs.db", StepLogSettings())) as store:
-        assert store.read(Look("e1")).is_reclassified
+    with contextlib.closing(StepLogStore(tmp_path / "new" / "logs.db", StepLogSettings())) as store:
+        assert store.read(StepLogReadRequest("e1")).is_reclassified

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import jwt
 
-from node.worker.access import Access
-from workflow import codec
-from workflow.values import Bytes
+from node.language import codec
+from node.language.values import Bytes
+from node.worker.data_protection.task_access import TaskAccess
 
 
 def token(number: int, key: str = "ours") -> str:
@@ -14,14 +14,14 @@ def token(number: int, key: str = "ours") -> str:
 
 
 def test_the_first_of_many_is_found_whole_cut_off_and_in_a_file_and_those_of_others_stay():
-    access = Access(None, None)
+    access = TaskAccess(None, None)
     for number in range(100):
         access.hide_token(token(number))
     assert access.redacted(f"a {token(0)} b {token(1)[:-40]}") == "a [secret token] b [secret token]"
     assert access.redacted(token(99).encode().hex()) == "[secret token]"
     assert access.redacted(token(0, "of the bank")) == token(0, "of the bank")
     file = codec.encode(Bytes(b"\xff" + token(0).encode(), None, None))
-    assert codec.decode(access.closed_value(file)).data == b"\xff[secret token]"
+    assert codec.decode(access.protect_value(file)).data == b"\xff[secret token]"
 
     access.hide("later", "s3cret-of-the-shop")
     assert access.redacted(f"{token(0)} s3cret-of-the-shop") == "[secret token] [secret later]"

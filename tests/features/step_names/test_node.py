@@ -14,7 +14,7 @@ import jwt
 import pytest
 from spiffe.bundle.jwt_bundle.errors import AuthorityNotFoundError
 
-from node.identity.authority import Authority, is_issued_by, make_key_and_csr, read_certificate
+from node.identity.authority import CertificateAuthority, is_issued_by, make_key_and_csr, read_certificate
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.embedded_node import run_cli
 from tests.features.step_names.rig import RULES, STEPS, Verifier, key_of, published, take_names
@@ -122,7 +122,7 @@ class _TellsName(BaseHTTPRequestHandler):
 
 
 def test_a_server_with_mutual_tls_knows_the_step_and_its_files_go_with_it(served, tmp_path):
-    authority, (key, request) = Authority.found("bank"), make_key_and_csr("bank")
+    authority, (key, request) = CertificateAuthority.create("bank"), make_key_and_csr("bank")
     (tmp_path / "ca.crt").write_bytes(authority.ca_cert)
     (tmp_path / "bank.pem").write_bytes(authority.sign(request, "bank", hosts=["127.0.0.1"]) + key)
     context = ssl.create_default_context(

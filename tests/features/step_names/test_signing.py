@@ -12,14 +12,20 @@ import pytest
 from cryptography import x509
 
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.name_settings import NameSettings
+from node.cluster.workload_identity_settings import NameSettings
 from node.errors import Conflict, Forbidden, Overloaded, RequestInvalid
-from node.features.step_names.background import StepNames
-from node.features.step_names.questions import GIVE, PUBLISHED, SIGN, Signed, Wanted
-from node.features.step_names.state import names_of
+from node.features.access.workload_identity.background import WorkloadIdentityService
+from node.features.access.workload_identity.queries import (
+    FETCH_KEYS,
+    PUBLISHED,
+    SIGN,
+    WorkloadCredential,
+    WorkloadCredentialRequest,
+)
+from node.features.access.workload_identity.state import get_issuer_state
 from node.identity.authority import make_key_and_csr, read_certificate
-from node.sites import NOWHERE
-from node.worker.door import Door, StepRefused
+from node.sites import NO_SITE
+from node.worker.broker.access_broker import AccessBroker, StepRefused
 from tests.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
@@ -39,15 +45,15 @@ async def leading(directory, level=7):
     async with running(directory, {"plan": PLAN}, behave=lambda task: None, level=level) as rig:
         links, watch, told = Links(), LeaderWatch(), []
         watch.set("n1", 1)
-        door = Door(SimpleNamespace(rule_texts=lambda tenant: (RULES,)))
-        door.link(SimpleNamespace(stores_of=lambda tenant: {"db": "vault", "salaries": "safe"}))
+        door = AccessBroker(SimpleNamespace(rule_texts=lambda tenant: (RULES,)))
+        door.set_linked_secrets(SimpleNamespace(stores_of=lambda tenant: {"db": "vault", "salaries": "safe"}))
         node = SimpleNamespace(
-            node_id="n1", cluster_id="cluster", data_dir=directory, coordinator=rig.engine, watch=watch, door=door,
+            node_id="n1", cluster_id="cluster", data_dir=directory, coordinator=rig.engine, watch=watch, access_broker=door,
             calls=MemoryCalls(links, "n1"), voters=lambda: frozenset({"n1"}), names=NameSettings(),
-            full_voters=lambda: frozenset({"n1"}), witnesses=frozenset, site=NOWHERE,
-            api_url=lambda: "http://n1", level=rig.engine.cluster_level, tell=told.append,
+            full_voters=lambda: frozenset({"n1"}), witnesses=frozenset, site=NO_SITE,
+            api_url=lambda: "http://n1", level=rig.engine.cluster_level, report_audit_event=told.append,
         )  # fmt: skip
-        part = asyncio.create_task(StepNames.of(node).run())
+        part = asyncio.create_task(WorkloadIdentityService.of(node).run())
         await rig.engine.start([rig.request()])
         await settle()
         [key] = rig.workers.running
@@ -56,8 +62,10 @@ async def leading(directory, level=7):
             return await MemoryCalls(links, by).call("n1", method, payload, timeout_s=20)
 
         async def sign(step="s0", audience="bank", request="", by="w1"):
-            answer = await call(SIGN, msgspec.msgpack.encode(Wanted(key, step, audience, request)), by)
-            return msgspec.msgpack.decode(answer, type=Signed).text
+            answer = await call(
+                SIGN, msgspec.msgpack.encode(WorkloadCredentialRequest(key, step, audience, request)), by
+            )
+            return msgspec.msgpack.decode(answer, type=WorkloadCredential).text
 
         try:
             yield SimpleNamespace(rig=rig, call=call, sign=sign, told=told)
@@ -106,7 +114,7 @@ async def test_of_a_request_only_the_public_key_counts_and_keys_go_to_voters_alo
         with pytest.raises(RequestInvalid, check=transcribed()):
             await leader.call(SIGN, b"\xc1")
         with pytest.raises(Forbidden, check=transcribed()):
-            await leader.call(GIVE, names_of(leader.rig.engine.state).now.id.encode(), by="n2")
+            await leader.call(FETCH_KEYS, get_issuer_state(leader.rig.engine.state).now.id.encode(), by="n2")
         assert not any(b"PRIVATE" in entry for _, entries in leader.rig.log.entries for entry in entries)
 
 

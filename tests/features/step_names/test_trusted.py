@@ -8,7 +8,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from node.identity.authority import Authority, make_key_and_csr
+from node.identity.authority import CertificateAuthority, make_key_and_csr
 from tests.door_rig import door_node, one_step, put_rules, run
 from tests.features.step_names.rig import STEPS, published
 from tests.postgres import POSTGRES, postgres
@@ -62,7 +62,7 @@ def test_postgresql_lets_in_the_walled_step_that_its_map_names(served):
             key, request = make_key_and_csr("database")
             files = {
                 "server.key": key,
-                "server.crt": Authority.found("database").sign(request, "database"),
+                "server.crt": CertificateAuthority.create("database").sign(request, "database"),
                 "steps-ca.crt": published(served, "steps-ca.crt"),
                 "pg_hba.conf": b"hostssl all all all cert map=steps\n",
                 "pg_ident.conf": b"steps default/refund/pay_out refunds\n",

@@ -16,7 +16,7 @@ from urllib.parse import unquote
 
 import pytest
 
-from cli.catalogue_folders import seal
+from cli.templates.catalogue_folders import write_catalogue_index
 from tests.ssh_keys import Key
 
 WHEEL = "packages/acme-1.0.0-py3-none-any.whl"
@@ -60,7 +60,7 @@ class Keeper:
             (self.folder / path).write_bytes(content)
 
     def seal(self, key: Key | None = None, **more: Any) -> None:
-        seal(self.folder, private_key=(key or self.key).path, **more)
+        write_catalogue_index(self.folder, private_key=(key or self.key).path, **more)
 
     def files(self) -> dict[str, bytes]:
         paths = [each.relative_to(self.folder) for each in self.folder.rglob("*") if each.is_file()]

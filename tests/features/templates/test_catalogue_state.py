@@ -5,41 +5,43 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.payloads import PAYLOADS
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.resources.payloads import PAYLOADS
 from node.features import schema
-from node.features.templates.background import in_turn
-from node.features.templates.questions import Listed
+from node.features.templates.background import due_for_refresh
+from node.features.templates.format.editions import CatalogueEdition
+from node.features.templates.queries import CatalogueListing
 from node.features.templates.state import (
     CATALOGUES,
     AddCatalogue,
     Catalogue,
+    CatalogueSource,
     RemoveCatalogue,
     RenewCatalogue,
-    Source,
-    Taken,
+    StoredEdition,
     catalogues_max,
 )
 from node.values.references import manifest_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine
-from workflow.templates.editions import Edition
 
-SOURCE = Source("folder", "flows", "", "shop", "", "", "", "", 3600)
+SOURCE = CatalogueSource("folder", "flows", "", "shop", "", "", "", "", 3600)
 YEAR = 365 * 86_400.0
 
 
-def stored(machine: Machine, number: int, owner: str = "shop") -> Taken:
+def stored(machine: Machine, number: int, owner: str = "shop") -> StoredEdition:
     manifest = manifest_of([bytes([number])], owner)
     name = manifest.reference.hash
     machine.do(c.PinPayload(1, manifest.head, manifest.chunks[0], 1.0, owner), c.PayloadStored(name, 1.0))
-    return Taken(Edition("flows", number, YEAR, str(number)), "", 1, 0, 1, name.hex(), (name.hex(),) * 2)
+    return StoredEdition(
+        CatalogueEdition("flows", number, YEAR, str(number)), "", 1, 0, 1, name.hex(), (name.hex(),) * 2
+    )
 
 
 def refusal(machine: Machine, command: c.Command) -> str:
     answer = machine.do(command).answers[-1]
-    return answer.message if isinstance(answer, Refused) else ""
+    return answer.message if isinstance(answer, CommandRefused) else ""
 
 
 def add(machine: Machine, owner: str, name: str, revision: str = "r") -> str:
@@ -70,7 +72,7 @@ def test_a_state_that_is_read_from_the_disk_holds_them_too():
     for table in (PAYLOADS, CATALOGUES):
         rows = table.of(machine.state).items()
         table.of(again).load((key, table.unpack(table.pack(row))) for key, row in rows)
-    again.loaded()
+    again.rebuild_indexes()
     assert len(again.payloads.rows) == 1
     assert not list(again.payloads.expired(machine.state.now + YEAR))
 
@@ -108,6 +110,7 @@ def test_owners_take_turns_at_the_looks_of_the_leader():
     source, taken = replace(SOURCE, kind="git", every_s=60), stored(Machine(), 1)
     looks = [("slow", "a", 1), ("slow", "b", 2), ("slow", "c", 990), ("shop", "d", 500), ("bank", "e", 999)]
     rows = [
-        Listed(owner, name, Catalogue(source, taken, "r", "me", checked_at=at)) for owner, name, at in looks
+        CatalogueListing(owner, name, Catalogue(source, taken, "r", "me", checked_at=at))
+        for owner, name, at in looks
     ]
-    assert [each.name for each in in_turn(rows, 1000)] == ["d", "a", "b"]
+    assert [each.name for each in due_for_refresh(rows, 1000)] == ["d", "a", "b"]

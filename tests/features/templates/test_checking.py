@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from cli.catalogue_folders import seal
-from cli.templates import checking
+from cli.templates import check_command
+from cli.templates.catalogue_folders import write_catalogue_index
+from node.features.templates.format.publishing import fragments
+from node.features.templates.format.publishing.checks import TemplateFinding, check_template
+from node.features.templates.format.publishing.secrets import keywords_max
 from tests.built_in import FOLDER, NAMES
 from tests.transcripts import note_command, transcribed
-from workflow.templates.publishing import pieces
-from workflow.templates.publishing.checking import Finding, findings_of
-from workflow.templates.publishing.secrets import keywords_max
 
 # In two parts, so that no scanner takes this file for a leak.
 TOKEN = "ghp_" + "Zq8xW3vN7mK2pL9rT5yB1cD4fG6hJ0sA8uEo"
@@ -57,11 +57,11 @@ def files(changes: dict[str, Any] | None = None, **about: Any) -> dict[str, byte
     }
 
 
-def found(changes: dict[str, Any] | None = None, **about: Any) -> list[Finding]:
-    return findings_of("ask", files(changes, **about), checking.tried)
+def found(changes: dict[str, Any] | None = None, **about: Any) -> list[TemplateFinding]:
+    return check_template("ask", files(changes, **about), check_command.run_sample_quietly)
 
 
-def places(findings: list[Finding]) -> list[tuple[str, str, str]]:
+def places(findings: list[TemplateFinding]) -> list[tuple[str, str, str]]:
     return [(each.kind, each.file.removeprefix("ask/"), each.place) for each in findings if not each.allowed]
 
 
@@ -72,7 +72,7 @@ def in_sample(value: Any) -> list[tuple[str, str]]:
 
 
 def check(folder: Path, *options: str) -> tuple[int, str]:
-    result = CliRunner().invoke(checking.check_command, [str(folder), *options], catch_exceptions=False)
+    result = CliRunner().invoke(check_command.check_command, [str(folder), *options], catch_exceptions=False)
     note_command(["templates"], result.output)
     return result.exit_code, result.output
 
@@ -118,7 +118,7 @@ def test_all_built_in_templates_pass_and_no_connection_is_opened(monkeypatch: py
 )
 def test_a_secret_is_refused_with_its_place_and_is_not_quoted(data: dict[str, Any]) -> None:
     [finding] = found({"workflow.json": workflow(**data)})
-    [(path, value)] = pieces.leaves(data)
+    [(path, value)] = fragments.leaves(data)
     assert (finding.kind, finding.place) == ("secret", ".".join(map(str, ("ask", *path))))
     assert json.dumps(value) in json.dumps(workflow(**data), indent=1).split("\n")[finding.line - 1]
     assert not any(each in repr(finding) for each in (TOKEN, RANDOM, "hunter22", "AKIA"))
@@ -206,7 +206,7 @@ def test_the_files_in_a_sample_are_looked_into(pack: Any) -> None:
 
 
 def test_an_archive_that_cannot_be_looked_into_is_refused() -> None:
-    for content in (zipped(bytes(pieces.unpacked_bytes_max + 1)), zipped(b"abc")[:-9]):
+    for content in (zipped(bytes(fragments.unpacked_bytes_max + 1)), zipped(b"abc")[:-9]):
         assert places(found({"a.zip": content})) == [("unreadable", "a.zip", "")]
     assert places(found({"a.zip": content}, allowed=[{"file": "a.zip", "why": "it shows damage"}])) == []
 
@@ -270,14 +270,14 @@ def test_every_branch_needs_a_sample_or_a_reason() -> None:
 
 def test_a_catalogue_is_refused_while_its_index_is_out_of_date(tmp_path: Path) -> None:
     write(tmp_path / "ask", files())
-    seal(tmp_path)
+    write_catalogue_index(tmp_path)
     assert check(tmp_path)[0] == 0
     write(tmp_path / "ask", {"README.md": b"# Other\n"})
     status, output = check(tmp_path)
     assert status == 1
     assert output == transcribed("ask/README.md")
     assert check(tmp_path / "ask")[0] == 0
-    seal(tmp_path, expires_s=-5)
+    write_catalogue_index(tmp_path, expires_s=-5)
     assert check(tmp_path)[1] == transcribed("expires")
 
 
@@ -289,7 +289,7 @@ def test_a_hidden_file_counts_and_an_empty_folder_does_not_pass(tmp_path: Path) 
 
 
 def test_nothing_passes_without_the_detectors(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checking, "find_spec", lambda name: None)
+    monkeypatch.setattr(check_command, "find_spec", lambda name: None)
     status, output = check(write(tmp_path / "ask", files()))
     assert status == 1
     assert "thaiyyal-node[publish]" in output

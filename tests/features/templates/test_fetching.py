@@ -14,17 +14,25 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.features.templates import over_git
-from node.features.templates.fetching import ending_of
-from node.features.templates.messages import CONTENTS, FOLDER, Admitted, Fetched, Job, Refused, Unchanged
-from node.worker.proxies import NO_PROXIES
+from node.features.templates import git_source
+from node.features.templates.fetch_process import run_fetch_job
+from node.features.templates.format import index
+from node.features.templates.format.index import INDEX, NAMESPACE, SIGNATURE, CatalogueRefused
+from node.features.templates.format.packed import CatalogueContents
+from node.features.templates.messages import (
+    CONTENTS,
+    FOLDER,
+    CatalogueFetched,
+    CatalogueFetchFailed,
+    CatalogueFetchJob,
+    CatalogueUnchanged,
+    FetchConnectDecision,
+)
+from node.language.steps.base import Settings
+from node.worker.http_steps.proxies import NO_PROXIES
 from tests.features.templates.catalogue_rig import WHEEL, Keeper, Server, files_of, serving
 from tests.ssh_keys import Key
 from tests.transcripts import Transcribed, transcribed
-from workflow.steps.base import Settings
-from workflow.templates import index
-from workflow.templates.index import INDEX, NAMESPACE, SIGNATURE, CatalogueRefused
-from workflow.templates.packed import Contents
 
 WAYS = ("folder", "http", "git")
 
@@ -52,22 +60,22 @@ class Rig:
             "now": time.time(),
             "files": self.files,
         }
-        job = Job(**usual | given, rules=Settings(allow_http=True, allow_localhost=True))
+        job = CatalogueFetchJob(**usual | given, rules=Settings(allow_http=True, allow_localhost=True))
         if way == "folder":
             with zipfile.ZipFile(job.file(FOLDER), "w", zipfile.ZIP_DEFLATED) as archive:
                 for path, content in (self.keeper.files() if files is None else files).items():
                     archive.writestr(path, content)
         elif way == "git" and (not (self.keeper.folder / ".git").exists() or self.keeper.git("status", "-s")):
             self.keeper.commit()
-        return ending_of(job, lambda wish: Admitted([wish.host]))
+        return run_fetch_job(job, lambda wish: FetchConnectDecision([wish.host]))
 
     def why(self, way: str, **given: Any) -> str:
         ending = self.fetch(way, **given)
-        assert isinstance(ending, Refused), ending
+        assert isinstance(ending, CatalogueFetchFailed), ending
         return ending.why
 
-    def contents(self) -> Contents:
-        return msgspec.msgpack.decode(Path(f"{self.files}.{CONTENTS}").read_bytes(), type=Contents)
+    def contents(self) -> CatalogueContents:
+        return msgspec.msgpack.decode(Path(f"{self.files}.{CONTENTS}").read_bytes(), type=CatalogueContents)
 
     def sign_index(self, **changes: Any) -> None:
         content = json.dumps(json.loads((self.keeper.folder / INDEX).read_bytes()) | changes).encode()
@@ -112,7 +120,7 @@ def test_only_the_pinned_key_counts_and_only_in_the_namespace_of_catalogues(rig:
     rig.keeper.write({SIGNATURE: own.sign(content, namespace="thaiyyal-workflow").encode()})
     assert rig.why("http") == transcribed()
     rig.keeper.write({SIGNATURE: (foreign + own.sign(content, namespace=NAMESPACE)).encode("utf-16")})
-    assert isinstance(rig.fetch("http"), Fetched)
+    assert isinstance(rig.fetch("http"), CatalogueFetched)
     (rig.keeper.folder / SIGNATURE).unlink()
     assert rig.why("http") == transcribed()
     (rig.keeper.folder / INDEX).unlink()
@@ -136,7 +144,7 @@ def test_an_old_number_the_same_one_with_other_content_and_another_catalogue_are
 def test_an_index_is_taken_until_it_expires(rig: Rig):
     expires_at = rig.fetch("folder").edition.expires_at
     assert expires_at == pytest.approx(time.time() + 90 * 86_400, abs=600)
-    assert isinstance(rig.fetch("folder", now=expires_at - 1), Fetched)
+    assert isinstance(rig.fetch("folder", now=expires_at - 1), CatalogueFetched)
     assert rig.why("folder", now=expires_at) == transcribed()
 
 
@@ -145,7 +153,7 @@ def test_a_brief_look_fetches_no_file_until_something_is_new(rig: Rig, way: str)
     first = rig.fetch(way)
     brief = {"kind": way, "known": first.edition, "known_commit": first.commit, "is_brief": True}
     rig.server.asked.clear()
-    assert rig.fetch(way, **brief) == Unchanged()
+    assert rig.fetch(way, **brief) == CatalogueUnchanged()
     assert len(rig.server.asked) == 2
     rig.keeper.seal()
     assert rig.fetch(way, **brief).edition.number == 2
@@ -168,7 +176,7 @@ def test_line_ends_that_git_has_converted_are_named_as_the_cause_and_sealing_pre
     rig.keeper.seal()
     rig.keeper.git("init", "-q", "-b", "main")
     rig.keeper.git("config", "core.autocrlf", "true")
-    assert isinstance(rig.fetch("git"), Fetched)
+    assert isinstance(rig.fetch("git"), CatalogueFetched)
     (rig.keeper.folder / ".gitattributes").unlink()
     rig.keeper.git("rm", "-q", ".gitattributes")
     rig.keeper.git("add", "--renormalize", ".")
@@ -232,12 +240,12 @@ def test_a_small_pack_that_stands_for_much_is_refused_unopened(rig: Rig, monkeyp
     delta = b"\x01" + gigabyte
     for one in (b"\xb0" + gigabyte + zlib.compress(b""), b"\x76" + bytes(20) + zlib.compress(delta)):
         with pytest.raises(CatalogueRefused, match="unpacked_bytes_max"):
-            over_git.check_sizes(b"PACK\0\0\0\2\0\0\0\1" + one)
+            git_source.check_pack_sizes(b"PACK\0\0\0\2\0\0\0\1" + one)
     with pytest.raises(ValueError, check=transcribed()):
-        over_git.check_sizes(b"PACK\0\0\0\2\0\0\0\1\x31" + zlib.compress(bytes(10**6)))
+        git_source.check_pack_sizes(b"PACK\0\0\0\2\0\0\0\1\x31" + zlib.compress(bytes(10**6)))
     rig.keeper.write({f"zeros/{number}": bytes(1024 * 1024) + bytes([number]) for number in range(8)})
-    assert isinstance(rig.fetch("git"), Fetched)
-    monkeypatch.setattr(over_git, "unpacked_bytes_max", 8 * 1024 * 1024)
+    assert isinstance(rig.fetch("git"), CatalogueFetched)
+    monkeypatch.setattr(git_source, "unpacked_bytes_max", 8 * 1024 * 1024)
     assert "unpacked_bytes_max" in rig.why("git")
 
 

@@ -8,22 +8,27 @@ from typing import Any
 
 import pytest
 
-from cli.templates.own_wheels import own_wheel
-from node.features.packages.wheel_files import read_wheel
-from node.sampling.local import run_sample
+from cli.templates.bundled_wheels import build_bundled_wheel
+from node.features.editor.test_runs.sample_runs.local import run_sample
+from node.features.integrations.packages.wheel_files import read_wheel
+from node.features.templates.format.parameters import (
+    AnswersInvalid,
+    fill_template,
+    missing_parameters,
+    parameters_of,
+    parse_answer,
+    validate_answers,
+)
+from node.features.templates.format.requirements import (
+    FIRST_PARTY_SYSTEMS,
+    RequiredConnection,
+    WorkflowRequirements,
+    workflow_requirements,
+)
+from node.features.templates.format.template import Template, TemplateInvalid
 from packages import build
 from tests.features.templates.to_be_used import chain, greeting, setting, template_of, values_of
 from tests.transcripts import Transcribed, transcribed
-from workflow.templates.needs import OWN_SYSTEMS, NeededConnection, Needs, needs_of
-from workflow.templates.parameters import (
-    AnswersInvalid,
-    checked,
-    filled,
-    parameters_of,
-    read_typed,
-    unanswered,
-)
-from workflow.templates.template import Template, TemplateInvalid
 
 
 def having(workflow: dict[str, Any] | None = None, **parameters: Any) -> Template:
@@ -47,7 +52,10 @@ def test_as_many_places_as_may_be_are_found_among_many_steps_and_keys() -> None:
     workflow = {"nodes": [*steps, setting("a.b", **{f"k.{number}": 0 for number in range(10_000)})]}
     places = [f"a.b.values.k.{number}" for number in range(10_000)]
     template = having(workflow, **{f"p{each}": {"at": places[each::100]} for each in range(100)})
-    assert list(values_of(filled(template, {"p99": 1}).workflow, "a.b").values()) == ([0] * 99 + [1]) * 100
+    assert (
+        list(values_of(fill_template(template, {"p99": 1}).workflow, "a.b").values())
+        == ([0] * 99 + [1]) * 100
+    )
 
 
 @pytest.mark.parametrize(
@@ -60,24 +68,24 @@ def test_as_many_places_as_may_be_are_found_among_many_steps_and_keys() -> None:
 )
 def test_a_schema_that_breaks_its_validator_is_named_as_the_cause(schema: dict[str, Any]) -> None:
     with pytest.raises(AnswersInvalid, check=transcribed("x")):
-        checked(parameters_of(having(x={"at": "inputs.who", **schema})), {"x": "a"})
+        validate_answers(parameters_of(having(x={"at": "inputs.who", **schema})), {"x": "a"})
 
 
 def test_an_answer_goes_to_all_its_places_and_the_template_stays_as_it_is() -> None:
     template = having(x={"at": ["words.values.word", "inputs.who", "schedule.when.cron"]})
-    workflow, schedule = filled(template, {"x": "new"})
+    workflow, schedule = fill_template(template, {"x": "new"})
     assert values_of(workflow, "words")["word"] == workflow["inputs"]["who"]["default"] == "new"
     assert schedule == {"when": {"cron": "new"}}
-    assert filled(template, {}).workflow == greeting()["workflow.json"]
+    assert fill_template(template, {}).workflow == greeting()["workflow.json"]
 
 
 @pytest.mark.parametrize("answer", ["{{ secrets.key }}", "{{", "{{{ 1 }}}", '{{ "{{" }}', "a }} {"])
 @pytest.mark.parametrize("at", ["words.values.word", "inputs.who"])
 def test_an_answer_with_braces_stays_text(at: str, answer: str) -> None:
-    workflow = filled(having(x={"at": at}), {"x": answer}).workflow
+    workflow = fill_template(having(x={"at": at}), {"x": answer}).workflow
     expected = f"Hello {answer}!" if at == "inputs.who" else f"{answer} world!"
     assert run_sample(workflow, {}).final_output["text"] == expected
-    assert not needs_of(workflow).secrets
+    assert not workflow_requirements(workflow).secrets
 
 
 @pytest.mark.parametrize(
@@ -96,7 +104,7 @@ def test_a_place_that_is_run_takes_an_answer_only_where_the_template_says_so(ste
     workflow = chain({"id": "s", **step})
     with pytest.raises(TemplateInvalid, check=transcribed()):
         parameters_of(having(workflow, x={"at": at}))
-    made = filled(having(workflow, x={"at": at, "format": "code"}), {"x": "{{.Names}}"})
+    made = fill_template(having(workflow, x={"at": at, "format": "code"}), {"x": "{{.Names}}"})
     assert "'{{.Names}}'" in repr(made.workflow)
 
 
@@ -135,12 +143,12 @@ def test_a_wrong_parameter_is_refused_with_its_name(parameter: Any, says: Transc
 )
 def test_what_is_typed_is_read_by_its_schema(schema: Any, typed: str, value: Any) -> None:
     [parameter] = parameters_of(having(x={"at": "words.values.word", **schema}))
-    assert repr(read_typed(parameter, typed)) == repr(value)
+    assert repr(parse_answer(parameter, typed)) == repr(value)
 
 
 def test_each_wrong_answer_is_named() -> None:
     with pytest.raises(AnswersInvalid) as refusal:
-        checked(parameters_of(template_of(greeting())), {"times": 0, "wort": "x"})
+        validate_answers(parameters_of(template_of(greeting())), {"times": 0, "wort": "x"})
     assert "minimum of 1" in refusal.value.problems["times"]
     assert refusal.value.problems["wort"] == transcribed("word")
 
@@ -148,8 +156,8 @@ def test_each_wrong_answer_is_named() -> None:
 def test_the_value_of_a_required_parameter_is_only_an_example() -> None:
     [parameter] = parameters = parameters_of(having(x={"at": "words.values.word", "required": True}))
     assert parameter.example == "Hello"
-    assert unanswered(parameters, {}) == [parameter]
-    assert unanswered(parameters, {"x": ""}) == []
+    assert missing_parameters(parameters, {}) == [parameter]
+    assert missing_parameters(parameters, {"x": ""}) == []
 
 
 def test_needs_are_read_from_steps_and_trigger_without_any_package() -> None:
@@ -162,11 +170,13 @@ def test_needs_are_read_from_steps_and_trigger_without_any_package() -> None:
         setting("end"),
         packages={"Acme_Steps": "2.0"},
     )
-    assert needs_of(workflow, {"when": {"mail.received": {"connection": "box"}}}) == Needs(
+    assert workflow_requirements(
+        workflow, {"when": {"mail.received": {"connection": "box"}}}
+    ) == WorkflowRequirements(
         connections=(
-            NeededConnection("a", "", ("far",)),
-            NeededConnection("box", "imap", ("schedule",)),
-            NeededConnection("post", "smtp", ("send",)),
+            RequiredConnection("a", "", ("far",)),
+            RequiredConnection("box", "imap", ("schedule",)),
+            RequiredConnection("post", "smtp", ("send",)),
         ),
         packages=("acme-steps==2.0", "thaiyyal-mail"),
         secrets=("key",),
@@ -178,7 +188,7 @@ def test_needs_are_read_from_steps_and_trigger_without_any_package() -> None:
 
 
 def test_every_package_of_the_project_is_known_by_its_steps() -> None:
-    assert set(build.names()) <= OWN_SYSTEMS
+    assert set(build.names()) <= FIRST_PARTY_SYSTEMS
 
 
 @pytest.mark.parametrize("name", build.names())
@@ -191,7 +201,7 @@ def test_a_wheel_from_the_sources_that_come_along_has_what_hatchling_builds(
             files = {each: archive.read(each) for each in archive.namelist() if not each.endswith(told)}
         return read_wheel(wheel, sha256="", payload="").wheel.file, files
 
-    ours = own_wheel(f"thaiyyal-{name}", tmp_path)
+    ours = build_bundled_wheel(f"thaiyyal-{name}", tmp_path)
     assert ours is not None
     theirs = build.build(name, tmp_path / "built")
     assert contents(ours) == contents(theirs)

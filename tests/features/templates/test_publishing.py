@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from node.features.templates.format.publishing.draft import TemplateDraft, next_version
 from node.identity.master_keys import new_key_text
 from tests.embedded_node import embedded_node
 from tests.features.templates.catalogue_rig import serving
@@ -23,7 +24,6 @@ from tests.ssh_keys import Key
 from tests.transcripts import Transcribed, transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
-from workflow.templates.publishing.draft import Draft, next_version
 
 PLAIN = "correct horse battery"  # no pattern takes it for a secret
 
@@ -332,7 +332,7 @@ def test_one_value_is_one_parameter_and_code_is_none() -> None:
         {"id": "d", "type": "mail.send", "data": {"to": ["Ann <a@acme.de>", "b@acme.de"], "text": "{{ 1 }}"}},
     ]
     schedule = {"when": {"kafka.messages": {"connection": "live", "topic": "carts"}}}
-    draft = Draft(
+    draft = TemplateDraft(
         "flow", chain(*steps) | {"_template": {}, "packages": {"thaiyyal-kafka": "1"}}, {}, schedule
     )
     assert [(each.kind, each.at) for each in draft.proposals] == [

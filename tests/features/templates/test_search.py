@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from node.features.templates.browsing import Wanted, page_of
 from node.features.templates.folder import built_in_files
-from node.features.templates.gallery import Opened
-from node.features.templates.stored import Head
+from node.features.templates.format.packed import available_prerequisites, pack_catalogue
+from node.features.templates.gallery import LoadedCatalogue
+from node.features.templates.gallery_pages import TemplateFilter, search_page
+from node.features.templates.storage import CatalogueManifest
 from tests.features.templates.catalogue_rig import REPORT, files_of
-from workflow.templates.packed import had, pack
 
 CALLER = {
     "language": "2",
@@ -19,9 +19,13 @@ CALLER = {
 }
 
 
-def opened(name: str, *templates: dict[str, bytes]) -> Opened:
-    return Opened(
-        name, None, Head(pack({path: each[path] for each in templates for path in each})[0], [], [])
+def opened(name: str, *templates: dict[str, bytes]) -> LoadedCatalogue:
+    return LoadedCatalogue(
+        name,
+        None,
+        CatalogueManifest(
+            pack_catalogue({path: each[path] for each in templates for path in each})[0], [], []
+        ),
     )
 
 
@@ -45,7 +49,7 @@ AMONG = [
 
 
 def page(text: str = "", has: frozenset[str] = frozenset(), **wanted: Any) -> dict[str, Any]:
-    return page_of(AMONG, has, Wanted(text, **wanted))
+    return search_page(AMONG, has, TemplateFilter(text, **wanted))
 
 
 def names(text: str = "", **more: Any) -> list[str]:
@@ -90,21 +94,27 @@ def test_pages_together_have_each_template_once():
 
 def test_a_template_is_ready_with_its_packages_and_connections_and_those_of_what_it_calls():
     pins = ["thaiyyal-postgres==1.0", "thaiyyal-tables==2.0"]
-    without = had(pins=pins, connection_types=["http"], python=())
+    without = available_prerequisites(pins=pins, connection_types=["http"], python=())
     assert names("order", has=without, only_ready=True) == ["archive"]
     assert page("monday", has=without)["templates"][0]["missing"] == [
         {"kind": "connection", "name": "postgres"}
     ]
     assert (
-        len(names("order", has=had(pins=pins, connection_types=["postgres"], python=()), only_ready=True))
+        len(
+            names(
+                "order",
+                has=available_prerequisites(pins=pins, connection_types=["postgres"], python=()),
+                only_ready=True,
+            )
+        )
         == 3
     )
 
 
 def test_every_built_in_template_is_taken_and_a_spreadsheet_finds_the_one_about_excel():
     built_in = opened("built-in", built_in_files())
-    assert built_in.head.contents.left_out == {}
+    assert built_in.manifest.contents.left_out == {}
     assert (
-        page_of([built_in], frozenset(), Wanted("new rows spreadsheet"))["templates"][0]["name"]
+        search_page([built_in], frozenset(), TemplateFilter("new rows spreadsheet"))["templates"][0]["name"]
         == "orders-to-sheet"
     )

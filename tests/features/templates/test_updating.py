@@ -7,7 +7,11 @@ from typing import Any
 
 import pytest
 
-from node.features.templates.using.verdicts import Verdict, verdicts_of
+from node.features.templates.format.merge import TemplateUpdate, TemplateUpdateError, merge_template_update
+from node.features.templates.format.origin import OriginInvalid, instantiate_template, read_template_origin
+from node.features.templates.format.parameters import AnswersInvalid
+from node.features.templates.instantiation.verdicts import MergeVerdict, check_merged_workflow
+from node.language.versions.layout import as_json
 from tests.features.templates.to_be_used import (
     Folder,
     chain,
@@ -18,20 +22,16 @@ from tests.features.templates.to_be_used import (
     values_of,
 )
 from tests.transcripts import transcribed
-from workflow.templates.origin import OriginInvalid, made_from, origin_of
-from workflow.templates.parameters import AnswersInvalid
-from workflow.templates.updating import CannotUpdate, Update, updated
-from workflow.versions.layout import as_json
 
 
 def made(folder: Folder | None = None, **answers: Any) -> dict[str, Any]:
-    return made_from("team", template_of(folder or greeting()), answers, "hi").workflow
+    return instantiate_template("team", template_of(folder or greeting()), answers, "hi").workflow
 
 
-def update(mine: Any, now: Folder, choices: Any = None, **answers: Any) -> tuple[Update, Any]:
-    origin = origin_of(json.dumps(mine).encode())
+def update(mine: Any, now: Folder, choices: Any = None, **answers: Any) -> tuple[TemplateUpdate, Any]:
+    origin = read_template_origin(json.dumps(mine).encode())
     assert origin is not None
-    found = updated(json.dumps(mine), "hi", origin, template_of(now), answers, choices or {})
+    found = merge_template_update(json.dumps(mine), "hi", origin, template_of(now), answers, choices or {})
     return found, json.loads(as_json(found.workflow))
 
 
@@ -45,10 +45,10 @@ def test_changes_that_do_not_touch_are_combined_and_answers_stay() -> None:
     values_of(now["workflow.json"], "words").update(word="Good day", mark="?")
     found, workflow = update(mine, now)
     assert values_of(workflow, "words") == {"word": "Hi", "mark": "?", "unit": "t"}
-    assert [each.field for each in found.of_template] == ["data.values.mark"]
-    assert [each.field for each in found.of_mine] == ["data.values.unit"]
+    assert [each.field for each in found.template_changes] == ["data.values.mark"]
+    assert [each.field for each in found.user_changes] == ["data.values.unit"]
     assert not found.conflicts
-    assert not update(workflow, now)[0].of_template
+    assert not update(workflow, now)[0].template_changes
 
 
 @pytest.mark.parametrize(("side", "mark"), [(None, "."), ("mine", "."), ("template", "?")])
@@ -81,7 +81,7 @@ def test_a_step_that_one_removes_and_the_other_changes_goes_or_stays_with_its_ed
 
 
 def test_a_choice_for_no_conflict_is_refused() -> None:
-    with pytest.raises(CannotUpdate, check=transcribed()):
+    with pytest.raises(TemplateUpdateError, check=transcribed()):
         update(made(), greeting(), {"words": "mine"})
 
 
@@ -114,9 +114,9 @@ def test_a_damaged_origin_is_refused(base: str) -> None:
         update(mine, greeting())
 
 
-def verdict(mine: Any, now: Folder, **results: Any) -> Verdict:
+def verdict(mine: Any, now: Folder, **results: Any) -> MergeVerdict:
     found, workflow = update(mine, now)
-    return verdicts_of(template_of(now), found.plain, workflow, results)["ann"]
+    return check_merged_workflow(template_of(now), found.plain, workflow, results)["ann"]
 
 
 def test_what_answers_change_in_a_result_passes_and_what_a_person_breaks_does_not() -> None:
@@ -139,6 +139,6 @@ def test_an_own_step_with_an_effect_is_named_until_it_has_a_result() -> None:
     )
     mine["edges"] = [{"source": "tell", "target": "words"}, *mine["edges"]]
     assert "tell" in verdict(mine, greeting()).why
-    assert verdict(mine, greeting(), tell={}) == Verdict(True)
-    assert verdict(mine | {"_samples": {"results": {"tell": {}}}}, greeting()) == Verdict(True)
+    assert verdict(mine, greeting(), tell={}) == MergeVerdict(True)
+    assert verdict(mine | {"_samples": {"results": {"tell": {}}}}, greeting()) == MergeVerdict(True)
     assert step_of(update(mine, greeting())[1], "tell")

@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from hatchling.builders.wheel import WheelBuilder
 
-from cli.package_index import sha256_of
-from node.features.templates.background import Keeping
+from cli.integrations.package_index import sha256_of
+from node.features.templates.background import TemplateService
 from tests import forks
 from tests.decisions_rig import Missing, deciding
 from tests.embedded_node import EmbeddedNode, embedded_node, run_cli
@@ -304,7 +304,7 @@ def test_a_workflow_that_is_kept_in_a_file_is_updated_there(here: Here, tmp_path
 async def test_those_who_have_to_agree_see_the_workflow_and_a_viewer_makes_none(tmp_path: Path) -> None:
     rule = """@id("payouts") @agree("1 of finance")
         forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");"""
-    keeping = Keeping(SimpleNamespace(payloads=Missing()))  # the built-in catalogue needs no more
+    keeping = TemplateService(SimpleNamespace(payloads=Missing()))  # the built-in catalogue needs no more
     async with AsyncExitStack() as stack, deciding(tmp_path, templates=keeping) as there:
         stack.push_async_callback(keeping.close)
         async with there.client("root", "admins") as root:

@@ -8,7 +8,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from workflow.templates.template import Template, read_template
+from node.features.templates.format.template import Template, read_template
 
 Folder = dict[str, Any]
 """The files of a template, parsed, by their paths."""

@@ -9,20 +9,20 @@ from datetime import UTC, datetime
 from typing import Any
 
 from node.coordinator.engine import ExecutionView
+from node.features.editor.test_runs.planning.context import ResolutionContext
+from node.features.editor.test_runs.planning.derive import derive_test_run
+from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow
+from node.features.editor.test_runs.planning.preview import preview_expression
+from node.features.editor.test_runs.planning.recorded_runs import RecordedRun, RecordedValues
+from node.features.editor.test_runs.planning.value_resolver import StepValueResolver
+from node.language import codec
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.values import from_json
 from tests.conformance.cases import load_family
 from tests.level2_rig import Level2, level2
 from tests.unit.docs.test_language import _MARKER, SNIPPETS
-from workflow import codec
-from workflow.definition import LoadError
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.trials.asked import Asked
-from workflow.trials.derive import derive
-from workflow.trials.drawing import Drawing
-from workflow.trials.known import Known
-from workflow.trials.runs import Fetched, Run
-from workflow.trials.sight import evaluate
-from workflow.values import from_json
 
 _OUTSIDE = (
     "http",
@@ -81,31 +81,33 @@ async def test_values_and_trials_are_those_of_a_run() -> None:
             view = await ran(engine, flow, from_json(inputs)) if is_plain(flow) else None
             if view is None or view.status != "completed":
                 continue
-            drawing, recorded = Drawing(flow, {}), view.node_results
+            drawing, recorded = EditorWorkflow(flow, {}), view.node_results
             results = {step: codec.decode(value) for step, value in recorded.items()}
-            fetched = Fetched(results, from_json(inputs), flow)
-            run = Run(view.id, dict.fromkeys(results, ""), True, lambda _, found=fetched: found)
-            new = Asked(drawing=drawing, now=lambda: datetime.now(UTC), inputs=inputs)
-            after = Asked(drawing=drawing, now=new.now, runs=[run])
-            known = Known(new)
+            fetched = RecordedValues(results, from_json(inputs), flow)
+            run = RecordedRun(view.id, dict.fromkeys(results, ""), True, lambda _, found=fetched: found)
+            new = ResolutionContext(workflow=drawing, now=lambda: datetime.now(UTC), inputs=inputs)
+            after = ResolutionContext(workflow=drawing, now=new.now, runs=[run])
+            known = StepValueResolver(new)
             for step in results:
                 if "failed_step" in repr(results[step]):
                     continue
-                found = known.outcome(step)
-                if found.lacks:  # a loop whose items may fail is not computed
-                    same("tolerated_failures" in json.dumps(flow), True, found.lacks, flow)
+                found = known.resolve(step)
+                if found.missing:  # a loop whose items may fail is not computed
+                    same("tolerated_failures" in json.dumps(flow), True, found.missing, flow)
                 else:
                     same(codec.encode(found.value), recorded[step], step, flow)
                 compared["computed"] += 1
                 drawn = drawing.steps[step]
                 if drawn.type in ("expression", "condition") and drawn.data.get(drawn.type):
-                    shown = evaluate(after, step, drawn.data[drawn.type], is_template=False, field=drawn.type)
+                    shown = preview_expression(
+                        after, step, drawn.data[drawn.type], is_template=False, field=drawn.type
+                    )
                     wanted = results[step] if drawn.type == "expression" else results[step]["condition_met"]
-                    same(shown.is_cut or repr(shown.value) == repr(wanted), True, shown, wanted, flow)
+                    same(shown.is_truncated or repr(shown.value) == repr(wanted), True, shown, wanted, flow)
                     compared["evaluated"] += 1
             for step in [each for each in results if "failed_step" not in repr(results[each])][-1:]:
                 for extent in ("step", "up_to", "to_end"):
-                    trial = derive(after, step, extent)
+                    trial = derive_test_run(after, step, extent)
                     tried = await ran(engine, trial.definition, trial.inputs)
                     same(tried.node_results.get(step), recorded[step], extent, step, tried.error, flow)
                     compared["tried"] += 1

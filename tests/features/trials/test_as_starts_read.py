@@ -14,28 +14,30 @@ import pytest
 
 from node.coordinator.engine import ExecutionView
 from node.errors import ThaiyyalError
+from node.features.editor.test_runs.planning.context import ResolutionContext
+from node.features.editor.test_runs.planning.derive import RunExtent, TestRunDefinition, derive_test_run
+from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow, parse_workflow_json
+from node.features.editor.test_runs.planning.recorded_runs import results_in_loops
+from node.language import codec
+from node.language.definition import LoadError
+from node.language.values import from_json
 from tests.conformance.cases import load_family
 from tests.features.trials.drawings import drawing
 from tests.features.trials.test_as_runs_give import corpus, is_plain
 from tests.level2_rig import Level2, level2
-from workflow import codec
-from workflow.definition import LoadError
-from workflow.trials.asked import Asked
-from workflow.trials.derive import Extent, Trial, derive
-from workflow.trials.drawing import Drawing, tree_of
-from workflow.trials.runs import results_in_loops
-from workflow.values import from_json
 
 EVERY = 1 if os.environ.get("THAIYYAL_SOAK") else 5
-EXTENTS: tuple[Extent, ...] = ("step", "up_to", "to_end")
+EXTENTS: tuple[RunExtent, ...] = ("step", "up_to", "to_end")
 
 
-def derived(flow: Any, step: str | None, extent: Extent, inputs: Any = None) -> Trial:
+def derived(flow: Any, step: str | None, extent: RunExtent, inputs: Any = None) -> TestRunDefinition:
     text = flow if isinstance(flow, str) else json.dumps(flow)
-    drawn = Drawing(tree_of(text.encode("utf-8", "surrogatepass")), {})
+    drawn = EditorWorkflow(parse_workflow_json(text.encode("utf-8", "surrogatepass")), {})
     if step is not None and step not in drawn.steps:
         raise LoadError("there is no such step")
-    return derive(Asked(drawing=drawn, now=lambda: datetime.now(UTC), inputs=inputs), step, extent)
+    return derive_test_run(
+        ResolutionContext(workflow=drawn, now=lambda: datetime.now(UTC), inputs=inputs), step, extent
+    )
 
 
 async def run(engine: Level2, flow: Any, inputs: Any = None) -> ExecutionView | None:
@@ -201,14 +203,14 @@ COUNTS = {"type": "counter", "data": {"counter_op": "increment"}}
         (drawing({"a": "inputs.n ?? 1"}, inputs=[{"name": "n", "default": 5}]), "inputs"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_read_is_refused_with_its_place(flow: Any, place: str, extent: Extent) -> None:
+def test_what_cannot_be_read_is_refused_with_its_place(flow: Any, place: str, extent: RunExtent) -> None:
     with pytest.raises(LoadError) as refused:
         derived(flow, "a", extent)
     assert refused.value.problems[0].path == place
 
 
 @pytest.mark.parametrize("extent", ["step", "up_to"])
-def test_a_step_port_or_input_that_is_not_needed_does_not_hinder(extent: Extent) -> None:
+def test_a_step_port_or_input_that_is_not_needed_does_not_hinder(extent: RunExtent) -> None:
     flow = drawing(BRANCH | {"a": "inputs.n"}, "if.true>a if.maybe>each", inputs={"n": {}, "m": 5})
     flow["nodes"] += [flow["nodes"][-1], {"id": 7}]
     assert "a" in [node["id"] for node in derived(flow, "a", extent).definition["nodes"]]
@@ -240,4 +242,6 @@ def test_a_trial_runs_on_the_nodes_that_a_start_would(language: int | None) -> N
     }
     for trial in (derived(flow, "a", "step"), derived(flow, None, "to_end")):
         assert trial.definition.get("policy") == (policy if language else None)
-    assert bool(Drawing(flow, {"mine": "read"}).own) == (language is None), "there it may write"
+    assert bool(EditorWorkflow(flow, {"mine": "read"}).custom_effects) == (language is None), (
+        "there it may write"
+    )

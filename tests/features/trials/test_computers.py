@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from node.errors import Overloaded, Unavailable
-from node.features.trials import background
-from node.features.trials.background import Computers, jobs_max, jobs_of_caller_max
-from node.features.trials.messages import Answered, Job, RunOutline, Want
+from node.features.editor.test_runs import background
+from node.features.editor.test_runs.background import EditorProcessPool, jobs_max, jobs_of_caller_max
+from node.features.editor.test_runs.messages import EditorJob, PreviewResponse, RunOutline, ValuesRequest
 from tests.features.trials.drawings import drawing
 from tests.transcripts import transcribed
 
@@ -23,31 +23,31 @@ class Editors:
     """`started`: all processes. One that asks for values of an execution is killed."""
 
     def __init__(self) -> None:
-        self.computers = Computers()
+        self.computers = EditorProcessPool()
         self.started: list[asyncio.subprocess.Process] = []
 
     async def value(self, text: str, *runs: RunOutline, who: str = "ann") -> Any:
-        job = Job(
+        job = EditorJob(
             task="expression", workflow=FLOW, step="b", runs=[*runs], item=(), inputs=None, own={}, text=text
         )
-        answered = await self.computers.carry_out(job, self._kill, who=who)
-        assert isinstance(answered, Answered)
+        answered = await self.computers.run_job(job, self._kill, who=who)
+        assert isinstance(answered, PreviewResponse)
         return json.loads(answered.json)["value"]
 
-    async def _kill(self, want: Want) -> Any:
+    async def _kill(self, want: ValuesRequest) -> Any:
         self.started[-1].kill()
         return want
 
 
 @pytest.fixture
 async def editors(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Editors]:
-    found, start = Editors(), background._started
+    found, start = Editors(), background._start_process
 
     async def started() -> asyncio.subprocess.Process:
         found.started.append(await start())
         return found.started[-1]
 
-    monkeypatch.setattr(background, "_started", started)
+    monkeypatch.setattr(background, "_start_process", started)
     yield found
     await found.computers.close()
 

@@ -9,19 +9,25 @@ from typing import Any
 
 import pytest
 
-from cli.local import begin_attempt
-from node.sampling.local import run_sample
-from node.worker.user_steps import load_step_types
+from cli.executions.local_run import begin_attempt
+from node.features.editor.test_runs.planning.sample_definition import build_sample_run
+from node.features.editor.test_runs.planning.samples import entry_from_result, read_sample
+from node.features.editor.test_runs.planning.verdicts import (
+    Branch,
+    SampleVerdict,
+    differences,
+    reported_step_runs_max,
+    uncovered_branches,
+)
+from node.features.editor.test_runs.sample_runs.local import run_sample
+from node.language.definition import LoadError
+from node.language.loading import loader
+from node.language.packages.descriptions import PackageDescription, StepTypeDescription
+from node.language.values import Bytes, to_json
+from node.worker.python_steps.user_steps import load_step_types
 from tests.features.trials.sampled_flows import NIGHT, ORDERS, Tree, fails, flow, hostile, post, step
 from tests.ledger import Ledger
 from tests.transcripts import Transcribed, transcribed
-from workflow import payload
-from workflow.definition import LoadError
-from workflow.packages.described import Package, StepDescribed
-from workflow.trials.samples import entry_of, read_sample
-from workflow.trials.sampling import on_sample
-from workflow.trials.verdicts import Branch, Outcome, differences, steps_told_max, untaken
-from workflow.values import Bytes, to_json
 
 
 @pytest.fixture(scope="module")
@@ -29,11 +35,11 @@ def own() -> dict[str, Any]:
     return {"step_types": load_step_types(["tests.features.trials.own"]), "before_task": begin_attempt}
 
 
-def run(workflow: Tree, **results: Any) -> Outcome:
+def run(workflow: Tree, **results: Any) -> SampleVerdict:
     return run_sample(workflow, {"results": results})
 
 
-def told(outcome: Outcome) -> list[str]:
+def told(outcome: SampleVerdict) -> list[str]:
     return [f"{each.place}: {each.message}" for each in outcome.differences]
 
 
@@ -60,9 +66,9 @@ def test_branches_are_named_until_some_sample_takes_them() -> None:
     refused = {"results": {"read": [], "boss": {"approved": False}}, "expect_error": {"code": "rejected"}}
     first, second = run_sample(ORDERS, NIGHT), run_sample(ORDERS, refused)
     assert second.passed
-    assert untaken(ORDERS, [first]) == [Branch("boss", "rejected")]
-    assert Branch("send", "error") in untaken(ORDERS, [second])
-    assert untaken(ORDERS, [first, second]) == []
+    assert uncovered_branches(ORDERS, [first]) == [Branch("boss", "rejected")]
+    assert Branch("send", "error") in uncovered_branches(ORDERS, [second])
+    assert uncovered_branches(ORDERS, [first, second]) == []
 
 
 @pytest.mark.parametrize("name", hostile(""))
@@ -81,7 +87,7 @@ def test_a_local_trial_opens_no_connection_and_starts_no_process(sink: Ledger) -
     """In a process of its own: a hook cannot be taken back."""
     watched = """
 import json, sys, urllib.request
-from node.sampling.local import run_sample
+from node.features.editor.test_runs.sample_runs.local import run_sample
 seen = []
 outward = ("socket.connect", "socket.sendto", "socket.getaddrinfo", "subprocess.Popen")
 sys.addaudithook(lambda event, _: seen.append(event) if event in outward else None)
@@ -100,8 +106,8 @@ print(len(seen))
 
 
 def test_only_what_computes_is_left_in_the_definition() -> None:
-    definition = on_sample(ORDERS, read_sample(NIGHT)).definition
-    steps = payload.load(definition).steps
+    definition = build_sample_run(ORDERS, read_sample(NIGHT)).definition
+    steps = loader.load(definition).steps
     assert {each.type for each in steps} == {"$sampled", "$asked", "for_each", "set", "fail"}
     assert not any(each.policy or each.data.secrets for each in steps)  # type: ignore[union-attr]
 
@@ -130,7 +136,7 @@ def test_waits_make_their_results_of_what_the_sample_says_has_come() -> None:
     assert outcome.edges == (0,)
 
     types = {each["id"]: each["type"] for each in workflow["nodes"]}
-    again = {name: to_json(entry_of(types[name], values[name])) for name in [*entries, "ask"]}
+    again = {name: to_json(entry_from_result(types[name], values[name])) for name in [*entries, "ask"]}
     assert run(workflow, **again) == outcome
 
 
@@ -199,12 +205,17 @@ def test_a_pure_step_runs_where_it_is_installed_and_not_sampled(own: dict[str, A
 
 
 def test_only_the_packages_of_steps_that_run_are_needed() -> None:
-    steps = {"t.pure": StepDescribed(effect="pure"), "t.asks": StepDescribed(effect="pure", connection="db")}
-    packages = {"t==1.0": Package(name="t", version="1.0", steps=steps)}
+    steps = {
+        "t.pure": StepTypeDescription(effect="pure"),
+        "t.asks": StepTypeDescription(effect="pure", connection="db"),
+    }
+    packages = {"t==1.0": PackageDescription(name="t", version="1.0", steps=steps)}
     workflow = flow(step("a", "t.pure"), step("b", "t.asks"), step("c", "u.gone"))
 
     def derived(pins: Tree, **results: Any) -> tuple[Any, list[str]]:
-        found = on_sample(workflow | {"packages": pins}, read_sample({"results": results}), {}, packages)
+        found = build_sample_run(
+            workflow | {"packages": pins}, read_sample({"results": results}), {}, packages
+        )
         return found.definition.get("packages"), [each["type"] for each in found.definition["nodes"]]
 
     assert derived({"u": "3.0"}) == ({"t": "1.0"}, ["t.pure", "$sampled", "$sampled"])
@@ -307,8 +318,8 @@ def test_null_stands_for_items_that_do_not_come_to_a_step(entries: Any) -> None:
 
 
 def test_long_loops_and_big_values_are_cut_and_the_way_is_whole() -> None:
-    each = step("each", "for_each", items=f"{{{{ range({steps_told_max + 1}) }}}}")
+    each = step("each", "for_each", items=f"{{{{ range({reported_step_runs_max + 1}) }}}}")
     workflow = flow(post("big"), each, step("one", "number", value=1), edges="big>each each.item>one")
     outcome = run(workflow, big="x" * 300_000)
-    assert (len(outcome.steps), outcome.steps_total) == (steps_told_max, steps_told_max + 3)
+    assert (len(outcome.steps), outcome.steps_total) == (reported_step_runs_max, reported_step_runs_max + 3)
     assert (outcome.steps[0].cut, outcome.steps[0].value, outcome.edges) == (True, None, (0, 1))

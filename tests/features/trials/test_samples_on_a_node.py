@@ -12,10 +12,12 @@ from typing import Any
 
 import pytest
 
-from node.api.render import plain
+from node.api.responses.render import to_json_data
 from node.coordinator.compiler import language_compiler
-from node.coordinator.state.levels import TEMPLATES_LEVEL
-from node.sampling.local import run_sample
+from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
+from node.features.editor.test_runs.planning.sample_definition import build_sample_run
+from node.features.editor.test_runs.planning.samples import read_sample
+from node.features.editor.test_runs.sample_runs.local import run_sample
 from tests.features.trials.conftest import Bench
 from tests.features.trials.sampled_flows import NIGHT, ORDERS, flow, hostile, post, step
 from tests.ledger import Ledger
@@ -23,8 +25,6 @@ from tests.node_process import ROOT
 from tests.transcripts import transcribed
 from thaiyyal import SyncClient
 from thaiyyal.client import ApiError
-from workflow.trials.samples import read_sample
-from workflow.trials.sampling import on_sample
 
 
 def tried(bench: Bench, workflow: Any, sample: Any, **more: Any) -> Any:
@@ -35,7 +35,7 @@ def test_a_node_answers_as_a_local_trial_does_and_counts_it_nowhere(bench: Bench
     before = bench.node.request("GET", "/v1/statistics")["workflows"]
     verdict = tried(bench, ORDERS, NIGHT)
     id = verdict.pop("id")
-    assert verdict == plain(run_sample(ORDERS, NIGHT).as_value())
+    assert verdict == to_json_data(run_sample(ORDERS, NIGHT).as_value())
     assert verdict["passed"]
     assert bench.node.request("GET", f"/v1/trials/{id}/verdict") == verdict | {"id": id}
     assert bench.node.request("GET", f"/v1/executions/{id}")["tags"]["trial"] == "*"
@@ -87,7 +87,7 @@ def test_what_does_not_fit_is_refused_and_others_have_no_verdict(bench: Bench) -
 
 
 def test_members_of_the_release_before_keep_a_cluster_from_taking_it() -> None:
-    definition = json.dumps(on_sample(ORDERS, read_sample(NIGHT)).definition).encode()
+    definition = json.dumps(build_sample_run(ORDERS, read_sample(NIGHT)).definition).encode()
     assert max(need.level for need in language_compiler()(definition).needs) == TEMPLATES_LEVEL
 
 

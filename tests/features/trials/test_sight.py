@@ -7,27 +7,31 @@ from typing import Any
 
 import pytest
 
+from node.features.editor.test_runs.planning import preview
+from node.features.editor.test_runs.planning.context import ResolutionContext
+from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow, parse_workflow_json
+from node.features.editor.test_runs.planning.preview import PreviewError
+from node.language.definition import LoadError
 from tests.features.trials.drawings import drawing
 from tests.transcripts import Transcribed, transcribed
-from workflow.definition import LoadError
-from workflow.trials import sight
-from workflow.trials.asked import Asked
-from workflow.trials.drawing import Drawing, tree_of
-from workflow.trials.sight import NoValue
 
 GET = ("http", {"url": "https://example.org/"})
 
 
-def asked(flow: Any, **more: Any) -> Asked:
-    return Asked(drawing=Drawing(flow, {}), now=lambda: datetime(2026, 1, 1, tzinfo=UTC), **more)
+def asked(flow: Any, **more: Any) -> ResolutionContext:
+    return ResolutionContext(
+        workflow=EditorWorkflow(flow, {}), now=lambda: datetime(2026, 1, 1, tzinfo=UTC), **more
+    )
 
 
 def value(flow: Any, step: str, text: str, *, field: str = "", **more: Any) -> Any:
-    return sight.evaluate(asked(flow, **more), step, text, is_template="{{" in text, field=field).value
+    return preview.preview_expression(
+        asked(flow, **more), step, text, is_template="{{" in text, field=field
+    ).value
 
 
-def fault(flow: Any, step: str, text: str, **more: Any) -> NoValue:
-    with pytest.raises(NoValue) as raised:
+def fault(flow: Any, step: str, text: str, **more: Any) -> PreviewError:
+    with pytest.raises(PreviewError) as raised:
         value(flow, step, text, **more)
     return raised.value
 
@@ -35,9 +39,9 @@ def fault(flow: Any, step: str, text: str, **more: Any) -> NoValue:
 def test_the_input_is_what_came_by_the_first_live_edge() -> None:
     steps = {"if": ("condition", {"condition": "inputs.n > 5"}), "big": "'big'", "small": GET, "end": "input"}
     flow = drawing(steps, "if.false>small>end if.true>big>end")
-    assert sight.look(asked(flow, inputs={"n": 9}), "end")[1:3] == (["big"], [])
+    assert preview.preview_scope(asked(flow, inputs={"n": 9}), "end")[1:3] == (["big"], [])
     assert value(flow, "end", "[input, node.small ?? 0]", inputs={"n": 9}) == ["big", 0]
-    assert "input" not in sight.look(asked(flow, inputs={"n": 1}), "end").names
+    assert "input" not in preview.preview_scope(asked(flow, inputs={"n": 1}), "end").names
     assert fault(flow, "end", "node.small ?? 0", inputs={"n": 1}).is_missing
 
 
@@ -64,7 +68,7 @@ def test_a_language_that_a_start_refuses_is_not_taken_for_level_1(language: Any)
 def test_a_default_that_level_1_has_no_number_for_is_refused_with_its_place() -> None:
     flow = drawing({"s": "1"}, level=1, inputs={"n": {"default": 10**400}})
     with pytest.raises(LoadError, match=r"^inputs: "):
-        sight.look(asked(flow), "s")
+        preview.preview_scope(asked(flow), "s")
 
 
 def test_array_steps_see_their_first_element_and_loops_their_item() -> None:
@@ -80,7 +84,7 @@ def test_array_steps_see_their_first_element_and_loops_their_item() -> None:
     assert value(flow, "sum", "[accumulator + n, index, items.length()]", field="expression") == [11, 0, 2]
     assert value(flow, "last", "[input, item.n, index, loop.outer]", item=(1,)) == [4, 2, 1, None]
     assert value(flow, "after", "results") == [2, 4]
-    assert set(sight.look(asked(flow), "last").names["node"]) == {"rows", "twice"}
+    assert set(preview.preview_scope(asked(flow), "last").names["node"]) == {"rows", "twice"}
 
 
 def test_a_later_round_of_a_while_loop_has_what_those_before_it_gave() -> None:
@@ -130,18 +134,22 @@ def test_fields_are_filled_in_by_their_own_rules() -> None:
 )
 def test_a_broken_drawing_is_looked_at_all_the_same(level: int, broken: Any) -> None:
     flow = drawing({"a": "input", "s": "node.a"}, "a>s", level=level) | broken
-    assert "node" in sight.look(asked(flow), "s").names
+    assert "node" in preview.preview_scope(asked(flow), "s").names
 
 
 def test_a_long_chain_is_computed_and_long_values_are_cut() -> None:
     steps = {"s0": "0"} | {f"s{n}": "input + 1" for n in range(1, 2000)}
     flow = drawing(steps, ">".join(steps))
-    seen = sight.look(asked(flow), "s1999")
-    assert (seen.names["input"], len(seen.names["node"]), seen.is_cut) == (1998, sight.steps_shown_max, True)
-    shown = sight.evaluate(
+    seen = preview.preview_scope(asked(flow), "s1999")
+    assert (seen.names["input"], len(seen.names["node"]), seen.is_truncated) == (
+        1998,
+        preview.steps_shown_max,
+        True,
+    )
+    shown = preview.preview_expression(
         asked(flow), "s0", "range(1000).map(n => {text: 'x'.repeat(9000)})", is_template=False
     )
-    assert shown.is_cut
+    assert shown.is_truncated
     assert len(repr(shown.value)) < 120_000
 
 
@@ -149,4 +157,6 @@ def test_at_level_1_the_start_of_a_reduce_is_read_as_the_loader_reads_it() -> No
     text = b"""{"nodes": [{"id": "a", "type": "range", "data": {"start": 1, "end": 2}},
         {"id": "s", "type": "reduce", "data": {"Initial_Value": {"n": 1, "n": 2}}}],
         "edges": [{"source": "a", "target": "s"}], "_samples": {"results": {"a": [{"n": 1, "n": 1}]}}}"""
-    assert sight.look(asked(tree_of(text)), "s", "expression").names["accumulator"] == {"n": 2}
+    assert preview.preview_scope(asked(parse_workflow_json(text)), "s", "expression").names[
+        "accumulator"
+    ] == {"n": 2}

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from cli.agreements import change_text, difference, said
-from node.coordinator.checking import check_payload
+from cli.approvals.change_request_output import change_request_diff, change_text, describe_change_request
 from node.coordinator.compiler import language_compiler
-from node.features.compliance.processing import live_at
+from node.coordinator.payload_validation import check_payload
+from node.features.audit.compliance.processing_record import live_version_at
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.transcripts import transcribed
 from tests.waiting import until
@@ -151,8 +151,8 @@ async def test_a_report_describes_the_version_that_was_live(node: Deciding) -> N
         ("rollback", {}, 1),
     ]:
         await do(node, "POST", f"{ORDER}/{path}", body)
-        assert live_at(workflow, 2**62) == workflow[version], path
-    assert live_at(workflow, 0) is None
+        assert live_version_at(workflow, 2**62) == workflow[version], path
+    assert live_version_at(workflow, 0) is None
 
 
 async def test_whoever_agrees_sees_the_steps_that_would_change(node: Deciding) -> None:
@@ -173,8 +173,8 @@ async def test_whoever_agrees_sees_the_steps_that_would_change(node: Deciding) -
         for number, (method, path, body, old, new) in enumerate(calls, 1):
             await do(node, method, path, body, status=202)
             decision = await fay.decisions.get(f"rq-{number}")
-            values = [line[0] + line[-1] for line in difference(decision) if '"value"' in line]
-            assert (said(decision), values) == (
+            values = [line[0] + line[-1] for line in change_request_diff(decision) if '"value"' in line]
+            assert (describe_change_request(decision), values) == (
                 transcribed("ada", "order"),
                 [f"-{old}", f"+{new}"][: 2 if new else 1],
             )

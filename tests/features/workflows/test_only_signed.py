@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from cli.agreements import change_text, difference
-from node.api.questions import RegisterWorkflow
+from cli.approvals.change_request_output import change_request_diff, change_text
+from node.api.shared.queries import RegisterWorkflowMutation
 from node.caller import Caller, acting_as
 from node.errors import Unsigned
-from node.features.workflows.state import SIGNERS
+from node.features.workflows.registry.state import SIGNERS
 from tests.decisions_rig import Deciding, ask, deciding
 from tests.ssh_keys import Key
 from tests.transcripts import transcribed
@@ -163,7 +163,7 @@ async def test_no_other_way_leads_past_the_rule(node: Deciding, keys: Keys, reso
     assert batch["executions"][0]["problem"]["code"] == "unsigned"
     claims = Caller("jwt:art", "default", "author", "jwt", asks="workflows:write", signers=("ann",))
     with acting_as(claims), pytest.raises(Unsigned):
-        await node.ask(RegisterWorkflow("refund", json.dumps(workflow(2)).encode()))
+        await node.ask(RegisterWorkflowMutation("refund", json.dumps(workflow(2)).encode()))
     listed = (await done(node, FAY, "GET", "/v1/workflows"))["workflows"]
     assert [(each["id"], each["version"]) for each in listed] == [("refund", 2)]
 
@@ -253,7 +253,7 @@ async def test_an_old_signed_version_does_not_come_back_unseen(node: Deciding, k
     assert (await done(node, FAY, "GET", "/v1/workflows/refund"))["workflow"] == workflow(2)
     async with node.client("fay", "finance") as fay:
         decision = await fay.decisions.get(waits["request"])
-    lines = [" ".join(line.split()) for line in difference(decision)]
+    lines = [" ".join(line.split()) for line in change_request_diff(decision)]
     assert change_text(decision) == "1 step changed"
     assert {'signers: ["ann"]', '- "expression": "2"', '+ "expression": "1"'} <= set(lines)
     assert old["file"] not in "".join(lines)
@@ -366,4 +366,4 @@ async def test_who_has_to_agree_is_told_that_a_step_lets_go(node: Deciding) -> N
     async with node.client("fay", "finance") as fay:
         decision = await fay.decisions.get(waits["request"])
     assert change_text(decision) == transcribed("1")
-    assert "\n".join(difference(decision)) == transcribed()
+    assert "\n".join(change_request_diff(decision)) == transcribed()

@@ -14,11 +14,11 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from node.errors import RequestInvalid
-from node.features.workflows.signed_files import meant_by, what_changed
-from node.identity.sshsig import Unusable, fingerprint, read_key, read_signatures
+from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
+from node.identity.sshsig import SshFormatError, fingerprint, read_key, read_signatures
 from tests.ssh_keys import NAMESPACE, Key, armored, blob_of, ssh_keygen, strings
 from tests.transcripts import Transcribed, transcribed
-from thaiyyal.signing import key_text, signature_text, signed_fields
+from thaiyyal.api.access.signing import public_key_text, signature_text, signed_fields
 
 FILE = b'{\n  "workflow_id": "refund",\n  "nodes": []\n}\n'
 KINDS = {
@@ -50,8 +50,8 @@ def test_what_ssh_keygen_signed_fits_and_nothing_else(
     key, comment = read_key(keys[kind].public)
     assert fingerprint(key.blob) == fingerprint(signature.key.blob) == keys[kind].fingerprint
     assert comment == f"{kind}@laptop"
-    assert signature.fits(FILE)
-    assert not any(signature.fits(FILE[:at] + b"x" + FILE[at + 1 :]) for at in range(len(FILE)))
+    assert signature.is_valid_for(FILE)
+    assert not any(signature.is_valid_for(FILE[:at] + b"x" + FILE[at + 1 :]) for at in range(len(FILE)))
 
 
 @pytest.mark.parametrize("kind", ["ed25519", "p256", "rsa"])
@@ -61,9 +61,9 @@ def test_no_signature_counts_that_is_changed_by_a_byte_or_cut_off(keys: dict[str
     for other in [*changed, *(blob[:at] for at in range(len(blob))), blob + b"\0"]:
         try:
             [signature] = read_signatures(armored(other))
-        except Unusable:
+        except SshFormatError:
             continue
-        assert not signature.fits(FILE)
+        assert not signature.is_valid_for(FILE)
 
 
 @pytest.mark.parametrize("kind", ["sk-ssh-ed25519@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com"])
@@ -85,23 +85,23 @@ def test_the_signature_of_a_security_key_fits_as_it_does_for_ssh_keygen(tmp_path
     said = ssh_keygen("-Y", "check-novalidate", "-n", NAMESPACE, "-s", tmp_path / "sig", given=FILE).decode()
     assert fingerprint(read_key(f"{kind} {base64.b64encode(public).decode()}")[0].blob) in said
     [signature] = read_signatures(text)
-    assert signature.fits(FILE)
-    assert not signature.fits(FILE + b" ")
-    assert not read_signatures(signature_by(public, inner + b"\0" + touch[1:]))[0].fits(FILE)
+    assert signature.is_valid_for(FILE)
+    assert not signature.is_valid_for(FILE + b" ")
+    assert not read_signatures(signature_by(public, inner + b"\0" + touch[1:]))[0].is_valid_for(FILE)
 
 
 def test_what_is_weak_is_refused_by_its_name(keys: dict[str, Key], tmp_path: Path) -> None:
     short = Key(tmp_path / "short", "-t", "rsa", "-b", "1024")
-    with pytest.raises(Unusable, check=transcribed("1024")):
+    with pytest.raises(SshFormatError, check=transcribed("1024")):
         read_key(short.public)
-    with pytest.raises(Unusable, check=transcribed("1024")):
+    with pytest.raises(SshFormatError, check=transcribed("1024")):
         read_signatures(short.sign(FILE))
-    with pytest.raises(Unusable, check=transcribed()):
+    with pytest.raises(SshFormatError, check=transcribed()):
         read_key(f"ssh-dss {base64.b64encode(strings(b'ssh-dss', b'p')).decode()}")
     private = serialization.load_ssh_private_key(keys["rsa"].path.read_bytes(), None)
     assert isinstance(private, rsa.RSAPrivateKey)
     value = private.sign(SIGNED, padding.PKCS1v15(), hashes.SHA1())
-    with pytest.raises(Unusable, match="SHA-1"):
+    with pytest.raises(SshFormatError, match="SHA-1"):
         read_signatures(signature_by(read_key(keys["rsa"].public)[0].blob, strings(b"ssh-rsa", value)))
 
 
@@ -111,7 +111,7 @@ def test_a_key_is_read_as_people_have_it(keys: dict[str, Key]) -> None:
     for text in (key.public, exported, f"# ann\n\n  {key.public}\n", " ".join(key.public.split()[:2])):
         for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le"):
             for end in ("\n", "\r\n", "\r"):
-                found, _ = read_key(key_text(text.replace("\n", end).encode(encoding)))
+                found, _ = read_key(public_key_text(text.replace("\n", end).encode(encoding)))
                 assert found.blob == base64.b64decode(key.public.split()[1])
 
 
@@ -129,7 +129,7 @@ def test_what_is_not_one_key_alone_is_refused_with_the_cause(keys: dict[str, Key
             transcribed("ssh-keygen -i -m PKCS8"),
         ),
     ):
-        with pytest.raises(Unusable, check=cause):
+        with pytest.raises(SshFormatError, check=cause):
             read_key(text)
 
 
@@ -142,7 +142,7 @@ def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, 
         "\n".join(lines),
         private + keys["rsa"].public + signature,
     ):
-        for text_of in (key_text, signature_text):
+        for text_of in (public_key_text, signature_text):
             with pytest.raises(ValueError, check=transcribed()) as error:
                 text_of(given)
             assert not any(line in str(error.value) for line in lines)
@@ -164,9 +164,13 @@ def test_a_private_key_stays_with_the_client_and_is_in_no_error(keys: dict[str, 
 )
 def test_what_git_or_an_editor_has_done_is_named(keys: dict[str, Key], signed: bytes, sent: bytes) -> None:
     [signature] = read_signatures(keys["ed25519"].sign(signed))
-    assert not signature.fits(sent)
-    assert what_changed(sent, signature) == transcribed()
-    assert what_changed(sent.replace(b"f", b"F"), signature) == what_changed(b"\xff" + sent, signature) == ""
+    assert not signature.is_valid_for(sent)
+    assert explain_mismatch(sent, signature) == transcribed()
+    assert (
+        explain_mismatch(sent.replace(b"f", b"F"), signature)
+        == explain_mismatch(b"\xff" + sent, signature)
+        == ""
+    )
 
 
 @pytest.mark.parametrize(
@@ -179,7 +183,7 @@ def test_what_git_or_an_editor_has_done_is_named(keys: dict[str, Key], signed: b
     ],
 )
 def test_a_file_means_the_same_however_it_is_saved(file: bytes) -> None:
-    meant = meant_by(file)
+    meant = parse_signed_file(file)
     assert (meant.workflow_id, json.loads(meant.payload)) == ("refund", json.loads(FILE))
 
 
@@ -197,4 +201,4 @@ def test_a_file_means_the_same_however_it_is_saved(file: bytes) -> None:
 )
 def test_a_file_that_names_no_workflow_is_refused_with_the_cause(file: bytes, cause: Transcribed) -> None:
     with pytest.raises(RequestInvalid, check=cause):
-        meant_by(file)
+        parse_signed_file(file)

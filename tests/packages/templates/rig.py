@@ -18,6 +18,17 @@ from botocore.config import Config
 from botocore.session import Session
 from imapclient import IMAPClient
 
+from node.features.templates.format.parameters import (
+    fill_template,
+    missing_parameters,
+    parameters_of,
+    validate_answers,
+)
+from node.features.templates.format.requirements import (
+    FIRST_PARTY_PREFIX,
+    WorkflowRequirements,
+    workflow_requirements,
+)
 from node.identity.master_keys import new_key_text
 from tests.built_in import built_in
 from tests.cluster_process import running_cluster
@@ -28,8 +39,6 @@ from tests.s3_store import ACCESS_KEY, SECRET_KEY, signed
 from tests.waiting import eventually
 from thaiyyal import WaitTimeout
 from thaiyyal.client import Execution, SyncClient
-from workflow.templates.needs import OWN_PREFIX, Needs, needs_of
-from workflow.templates.parameters import checked, filled, parameters_of, unanswered
 
 WAIT_S = 90.0
 _SQL = re.compile(r"```sql\n(.*?)```", re.DOTALL)
@@ -56,7 +65,7 @@ class Rig:
         self._thread.shutdown(cancel_futures=True)
 
     def _add(self, package: str) -> None:
-        wheels = wheels_of(package.removeprefix(OWN_PREFIX), self._folder / "wheels")
+        wheels = wheels_of(package.removeprefix(FIRST_PARTY_PREFIX), self._folder / "wheels")
         self.client.packages.add(sorted(wheels.iterdir()))
 
 
@@ -91,8 +100,8 @@ def _s3_client(address: str) -> Any:
     )
 
 
-def _needs(name: str) -> Needs:
-    return needs_of(built_in(name).workflow, built_in(name).about.schedule)
+def _needs(name: str) -> WorkflowRequirements:
+    return workflow_requirements(built_in(name).workflow, built_in(name).about.schedule)
 
 
 class Used:
@@ -132,9 +141,9 @@ class Used:
                 self.client.connections.set(
                     name, usual | dict((fields or {}).get(each.name, {})), type=each.connection
                 )
-        answers = checked(parameters, self._connections | answers)
-        assert not unanswered(parameters, answers)
-        workflow, self._schedule = filled(self.template, answers)
+        answers = validate_answers(parameters, self._connections | answers)
+        assert not missing_parameters(parameters, answers)
+        workflow, self._schedule = fill_template(self.template, answers)
         warnings = [each["message"] for each in self.client.validate(workflow).get("warnings", ())]
         assert [each for each in warnings if "version 0.1" not in each] == []
         self.client.register_workflow(workflow, workflow_id=self.name)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL
-from node.sampling.trying import SAMPLE_TAG
+from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG
+from node.features.editor.test_runs.sample_runs.cluster_run import SAMPLE_TAG
+from node.language.mocks.provided_results import PREFIX
+from node.language.mocks.sample_steps import SAMPLE
 from tests.marked import Refused, flow, step
 from tests.process.marked_places.asking import MARKS, answer_to, erase, files_with, reads_in
 from tests.transcripts import transcribed
-from workflow.trials.given import PREFIX
-from workflow.trials.sampled import SAMPLE
 
 STEPS = step("a", "expression", expression="inputs.email"), step("b", "expression", expression='input + "!"')
 MARKED, PLAIN = flow(*STEPS, edges="a>b", **MARKS), flow(*STEPS, edges="a>b")
@@ -68,7 +68,7 @@ def test_a_run_that_passes_for_a_trial_on_a_sample_has_no_verdict_for_who_sees_m
     ann = "plugh-verdict@example.org"
     inputs = {"email": ann, PREFIX + SAMPLE: {"results": {}, "expect": [], "expect_error": None}}
     workflow = MARKED | {"inputs": MARKS["inputs"] | {PREFIX + SAMPLE: {}}}
-    tags = {TRIAL_TAG: WHOLE_TRIAL, SAMPLE_TAG: "-"}
+    tags = {TEST_RUN_TAG: FULL_TEST_RUN, SAMPLE_TAG: "-"}
     id = support.post("/v1/executions", workflow=workflow, inputs=inputs, tags=tags, wait_s=60)["id"]
     masked, opened = (answer_to(each, f"GET /v1/trials/{id}/verdict") for each in (support, admin))
     assert (masked.status, ann in masked.text) == (403, False)

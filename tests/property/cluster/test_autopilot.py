@@ -12,21 +12,21 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from node.cluster.autopilot import (
+from node.cluster.membership.autopilot import (
+    AutopilotDecision,
+    AutopilotMemory,
     AutopilotSettings,
-    ClusterNow,
-    Decision,
+    ClusterObservation,
     HandOver,
     Learn,
-    Memory,
     Promote,
     Readdress,
     Remove,
-    Seat,
+    VoterCandidate,
     decide,
-    failed,
     majority,
     observe,
+    record_failure,
 )
 from raft.errors import MembershipRefused
 from raft.settings import Settings
@@ -69,7 +69,7 @@ class World:
         self.draining: set[str] = set()
         self.slow: set[str] = set()
         self.gaps: set[str] = set()  # who lacks history
-        self.memory = Memory()
+        self.memory = AutopilotMemory()
         self.remembers: str | None = None  # whose memory it is
         self.actions: list[object] = []
 
@@ -114,14 +114,14 @@ class World:
                     return self.lab[name]
         return None
 
-    def _now(self, leader: LabNode) -> ClusterNow:
+    def _now(self, leader: LabNode) -> ClusterObservation:
         core = leader.core
         seats = []
         for name in sorted({*self.joined, *core.log.config.voters, *core.log.config.learners}):
             config = core.log.config
             progress = core.progress.get(name)
             seats.append(
-                Seat(
+                VoterCandidate(
                     id=name,
                     vote="voter"
                     if name in config.voters
@@ -134,14 +134,14 @@ class World:
                     match=progress.match if progress is not None else 0,
                 )
             )
-        return ClusterNow(leader_id=leader.name, commit_index=core.commit_index, seats=tuple(seats))
+        return ClusterObservation(leader_id=leader.name, commit_index=core.commit_index, seats=tuple(seats))
 
     def _steer(self, leader: LabNode) -> bool:
         if self.remembers != f"{leader.name}{leader.core.term}":
-            self.memory, self.remembers = Memory(), f"{leader.name}{leader.core.term}"
+            self.memory, self.remembers = AutopilotMemory(), f"{leader.name}{leader.core.term}"
         now = self._now(leader)
         self.memory = observe(now, self.memory, self.at, self.settings)
-        self.decision: Decision = decide(now, self.memory, self.at, self.settings)
+        self.decision: AutopilotDecision = decide(now, self.memory, self.at, self.settings)
         action = self.decision.action
         if action is None:
             return False
@@ -149,7 +149,7 @@ class World:
         try:
             self._carry_out(leader, action)
         except MembershipRefused:
-            self.memory = failed(self.memory, action, self.at)
+            self.memory = record_failure(self.memory, action, self.at)
             return False
         self.actions.append(action)
         voters = leader.core.log.config.voters

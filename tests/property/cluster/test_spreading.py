@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from node.cluster.autopilot import Action, HandOver, Promote, Remove
+from node.cluster.membership.autopilot import Action, HandOver, Promote, Remove
 from tests.regions_world import World, is_witness
 
 pytestmark = pytest.mark.no_cover

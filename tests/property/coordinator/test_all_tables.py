@@ -13,22 +13,24 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.run import commands as c
-from node.coordinator.state.access import AccessLimits, Quota
-from node.coordinator.state.api_tokens import ApiToken
-from node.coordinator.state.audit_records import Reported
-from node.coordinator.state.effects import Finished
+from node.coordinator.state.audit.audit_records import ReportedCall
+from node.coordinator.state.auth.access import AccessLimits, Quota
+from node.coordinator.state.auth.api_tokens import ApiToken
+from node.coordinator.state.cluster.members import ClusterMember, MembersLimits
+from node.coordinator.state.cluster.trust import RotationRing, Trust
+from node.coordinator.state.cost.usage import UsageLimits
+from node.coordinator.state.effects import FinishedExecution
 from node.coordinator.state.limits import KvLimits, Limits
-from node.coordinator.state.members import Member, MembersLimits
-from node.coordinator.state.payloads import PayloadLimits
+from node.coordinator.state.resources.payloads import PayloadLimits
+from node.coordinator.state.resources.vault import VaultLimits
 from node.coordinator.state.state import State, encode_execution, scopes_of
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
-from node.coordinator.state.tables import Single
-from node.coordinator.state.trust import Ring, Trust
-from node.coordinator.state.usage import UsageLimits
-from node.coordinator.state.vault import VaultLimits
+from node.coordinator.state.tables import SingleRowTable
 from node.features import schema
 from node.features.kv.state import DeleteKv, PutKv
+from node.language import codec
+from node.language.messages import StepPolicy, Usage
 from node.values.references import manifest_of
 from tests.seeds import examples
 from tests.unit.coordinator.plans import (
@@ -43,8 +45,6 @@ from tests.unit.coordinator.plans import (
     start,
     waits,
 )
-from workflow import codec
-from workflow.messages import StepPolicy, Usage
 
 LIMITS: Final = Limits(
     write_window=1,
@@ -83,7 +83,7 @@ class Anything:
     def name(self) -> str:
         return str(self.one("a", "b", "c"))
 
-    def do(self) -> list[Finished]:
+    def do(self) -> list[FinishedExecution]:
         self.number += 1
         work = self.about_work
         commands = [
@@ -98,17 +98,17 @@ class Anything:
         name, other, on = self.name(), self.name(), self.one(True, False)
         trust = self.machine.state.membership.trust
         now, level = self.machine.now, self.one(1, 2, 3, 3)
-        member = Member(name, "h:1", "h:2", "worker", "1", 1, None, {}, key=b"k", level=level)
+        member = ClusterMember(name, "h:1", "h:2", "worker", "1", 1, None, {}, key=b"k", level=level)
         return self.one(
             c.CreateToken(other.encode(), "any", now + 50.0, self.one(1, 2), ""),
             c.RevokeToken(other.encode()),
-            c.Admit(other.encode(), member),
+            c.AdmitMember(other.encode(), member),
             c.MemberUp(name, "h:1", "h:2", self.one("voter", "worker"), "1", 1, None, {}, level),
             c.MemberDown(name),
             c.DrainMember(name, on),
             c.PauseMember(name, on, "ann", ""),
             c.RemoveMember(name, on),
-            c.SetTrust(Trust(trust.revision + 1, Ring(other.encode()))),
+            c.SetTrust(Trust(trust.revision + 1, RotationRing(other.encode()))),
             c.RaiseLevel(level),
             c.PauseQueue(name, on, "ann", ""),
             c.SetNamedClient(name, other.encode(), on),
@@ -126,8 +126,8 @@ class Anything:
             PutKv(tenant, name, value, self.one(None, None, 0, 3), operation),
             PutKv(tenant, name, value, None, operation),
             DeleteKv(tenant, name, None, operation),
-            c.PutSealed(tenant, "secret", name, value),
-            c.PutSealed(tenant, "key", name, value, vault.value if vault is not None else b""),
+            c.PutVaultRow(tenant, "secret", name, value),
+            c.PutVaultRow(tenant, "key", name, value, vault.value if vault is not None else b""),
             c.DeleteSecret(tenant, name),
             c.CreateApiToken(token),
             c.RevokeApiToken(name),
@@ -136,7 +136,7 @@ class Anything:
             c.PinPayload(manifest.size, manifest.head, b"".join(manifest.chunks), 10.0, tenant),
             c.PayloadStored(manifest.reference.hash, 20.0),
             c.DropPayloads([manifest.reference.hash]),
-            c.ReportCalls("a", [Reported(caller, name, "", "forbidden")]),
+            c.ReportCalls("a", [ReportedCall(caller, name, "", "forbidden")]),
             c.ForceBreaker(tenant, "http", name, self.one("open", "closed", "auto"), "ann", ""),
             c.MoveBreaker(tenant, "http", name, self.one("open", "closed"), 0.0, 9.0, ""),
         )
@@ -179,15 +179,15 @@ class Anything:
             c.Completed(*key, self.one(*keyed)),
             c.Lost(*key, "runner_died", "", True),
             c.TimerFired(*key),
-            c.Grant([key]),
+            c.GrantWrites([key]),
             c.ParkAttempts(name, [key]),
             c.ReleaseAttempts(name),
             c.Signal(x.id, name, b"\x01", name),
             c.Pause(x.id, "ann", "", name),
             c.Resume(x.id, "ann", "", name),
             c.Terminate(x.id, "ann", "", name),
-            self.one(c.PurgeLetters, c.RedriveLetters)([attempt.dead or 1]),
-            c.ResolveLetter(attempt.dead or 1, b"\x01"),
+            self.one(c.PurgeDeadLettersCommand, c.RedriveDeadLettersCommand)([attempt.dead or 1]),
+            c.ResolveDeadLetterCommand(attempt.dead or 1, b"\x01"),
         )
 
 
@@ -195,7 +195,7 @@ def tables(state: State) -> dict[str, Any]:
     """The rows of every table as they are written, in order."""
     found: dict[str, Any] = {}
     for table in schema().tables:
-        if isinstance(table, Single):
+        if isinstance(table, SingleRowTable):
             found[table.name] = table.take(state)[0]
         else:
             found[table.name] = [(key, table.pack(row)) for key, row in table.of(state).items()]
@@ -212,7 +212,7 @@ def contents(state: State) -> list[Any]:
 @settings(max_examples=examples(40), deadline=None)
 def test_a_flush_that_began_at_any_moment_gives_the_state_of_that_moment(rng: Random) -> None:
     world = Anything(rng)
-    ended: list[Finished] = []
+    ended: list[FinishedExecution] = []
     accepted = 0
     with tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").exists() else None) as directory:
         store = LiveStore(Path(directory) / "live.db", tables=schema().tables)

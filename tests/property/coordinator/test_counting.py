@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from node.caller import Caller
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, encode_execution
+from node.language import codec
+from node.language.messages import ApproverRequirements
 from tests.seeds import examples
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, image, make_plan, start, waits
-from workflow import codec
-from workflow.messages import Deciders
 
 PEOPLE = {"local:ann": "ann", "jwt:ann": "ann", "token:1 (bob)": "bob", "jwt:bob": "bob", "cert:eve": "eve"}
 LOGINS = st.sampled_from(list(PEOPLE))
@@ -27,7 +27,7 @@ SCRIPTS = st.lists(
 class Driver:
     """One execution: two approvals with the same signal, one after the other, and a step that may fail meanwhile."""
 
-    def __init__(self, deciders: Deciders, starter: str) -> None:
+    def __init__(self, deciders: ApproverRequirements, starter: str) -> None:
         self.deciders = deciders
         plan = make_plan([Seg(effect="wait"), Seg(effect="wait", after=[0]), Seg(effect="read")])
         types = ("approval", "approval", "step")
@@ -58,7 +58,7 @@ class Driver:
         value = codec.encode({"approved": approved, "by": login, "comment": comment})
         before = image(self.machine.state)
         fx = self.machine.do(c.Signal("x", "go", value, None, login, None, [0, 1]))
-        if isinstance(fx.answers[0], Refused):
+        if isinstance(fx.answers[0], CommandRefused):
             assert image(self.machine.state) == before, "what was refused has changed nothing"
         self.check(x)
 
@@ -103,7 +103,7 @@ class Driver:
             assert len(agreed) <= self.deciders.needed
 
 
-@given(st.builds(Deciders, st.integers(1, 3), st.booleans()), LOGINS, SCRIPTS)
+@given(st.builds(ApproverRequirements, st.integers(1, 3), st.booleans()), LOGINS, SCRIPTS)
 @settings(max_examples=examples(200), deadline=None)
 def test_an_approval_ends_as_the_rule_says_whatever_happens(deciders, starter, script):
     driver = Driver(deciders, starter)

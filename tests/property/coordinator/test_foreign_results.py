@@ -13,12 +13,12 @@ import os
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from node.coordinator.leader.timers import TimerWheel
+from node.coordinator.leader.timer_wheel import TimerWheel
 from node.coordinator.state.state import scopes_of
+from node.language import codec
+from node.language.messages import SegmentResult, Spawn, StepError, Wait
 from tests.seeds import in_rounds
 from tests.unit.coordinator.plans import Machine, Seg, make_plan
-from workflow import codec
-from workflow.messages import SegmentResult, Spawn, StepError, Wait
 
 PLAN = make_plan([Seg(steps=2, effect="read"), Seg(body=1, after=[0]), Seg(scope=1), Seg(after=[1])])
 TRIES = 4_000 if os.environ.get("THAIYYAL_SOAK") else 60

@@ -10,16 +10,16 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.operations import forked
-from node.coordinator.state.effects import Ready
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Attempt, Execution, Scope, Stage, encode_execution, scopes_of
+from node.language.messages import ControlPlan, RetryPolicy, StepPolicy
 from tests.seeds import in_rounds
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, handled, make_plan, retrying, spawns
-from workflow.messages import ControlPlan, RetryPolicy, StepPolicy
 
 pytestmark = pytest.mark.no_cover  # traced, the long version takes hours
 EXAMPLES = 4_000 if os.environ.get("THAIYYAL_SOAK") else 125
@@ -122,7 +122,7 @@ class Sink:
     def fork(self, x: Execution, id: str) -> Execution:
         """Another execution: it sends everything of the loop under its own keys."""
         program = self.machine.state.definitions[x.plan].program
-        fork = forked(x, program, "s0", id=id, inputs=None, results={})
+        fork = build_fork(x, program, "s0", id=id, inputs=None, results={})
         assert isinstance(fork, Execution)
         self.done = {
             place: key
@@ -143,13 +143,13 @@ class Sink:
         scope, attempt = ready[self.byte(len(ready))]
         key = (x.id, attempt.segment, scope.path, attempt.number)
         if attempt.stage == Stage.QUEUED:
-            do(c.Grant([key]))
+            do(c.GrantWrites([key]))
         elif attempt.stage == Stage.BACKOFF:
             do(c.TimerFired(*key), after=100.0)
         elif attempt.stage == Stage.HELD:
             do(c.Resume(x.id, "ann", "", ""))
         elif attempt.stage == Stage.DEAD:
-            command = c.PurgeLetters if self.byte(3) == 0 else c.RedriveLetters
+            command = c.PurgeDeadLettersCommand if self.byte(3) == 0 else c.RedriveDeadLettersCommand
             do(command([attempt.dead]))
         elif not x.ending and self.byte(64) == 0:
             do(c.Cancel(x.id, "enough"))
@@ -168,7 +168,7 @@ class Sink:
         place, key = (attempt.segment, scope.path), (x.id, attempt.segment, scope.path, attempt.number)
         is_write = self.plan.segments[attempt.segment].effect == "write"
         program = self.machine.state.definitions[x.plan].program
-        told = task_for(Ready(x, scope, attempt, attempt.number, program), None).idempotency_key
+        told = task_for(ReadyAttempt(x, scope, attempt, attempt.number, program), None).idempotency_key
         if is_write and not self.is_upgraded:
             if self.limits.loop_results_bytes_max > ITEMS:
                 assert place not in self.done, "it is sent again"

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.coordinator.state.cluster.members import ClusterMember, MembersLimits
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.members import Member, MembersLimits
 from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
@@ -31,8 +31,8 @@ LIMITS = Limits(
 )
 
 
-def _member(id: str, role: str, key: bytes) -> Member:
-    return Member(id, f"{id}:1", f"{id}:2", role, "1", 2, None, {}, key=key)  # type: ignore[arg-type]
+def _member(id: str, role: str, key: bytes) -> ClusterMember:
+    return ClusterMember(id, f"{id}:1", f"{id}:2", role, "1", 2, None, {}, key=key)  # type: ignore[arg-type]
 
 
 COMMANDS = st.one_of(
@@ -45,7 +45,7 @@ COMMANDS = st.one_of(
         st.just(""),
     ),
     st.builds(c.RevokeToken, HASHES),
-    st.builds(c.Admit, HASHES, st.builds(_member, IDS, ROLES, st.sampled_from([b"", b"k1", b"k2"]))),
+    st.builds(c.AdmitMember, HASHES, st.builds(_member, IDS, ROLES, st.sampled_from([b"", b"k1", b"k2"]))),
     st.builds(
         c.MemberUp,
         IDS,
@@ -87,7 +87,7 @@ def test_bounds_hold_removed_nodes_stay_away_and_uses_are_counted(history):
             machine.do(command, after=after)
             members, removed, tokens = before
             new = membership.members.keys() - members.keys()
-            if isinstance(command, c.Admit):
+            if isinstance(command, c.AdmitMember):
                 used = sum(t.uses_left for t in tokens.values()) - sum(
                     t.uses_left for t in membership.tokens.values()
                 )

@@ -6,8 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.operations import forked, segment_of
-from node.coordinator.state.effects import Refused
+from node.coordinator.run.interventions.operation_rules import build_fork, segment_of
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.state import Stage, decode_execution, encode_execution
 from tests.property.coordinator.test_state_machine import Driver, plans, replay
 from tests.seeds import examples
@@ -47,11 +47,11 @@ class Steered(Driver):
         if kind == 0:
             fx = do(c.Pause(x.id, "ann", "", key))
             if self.byte(2):
-                do(*[c.Held(*held) for held in fx.held])
+                do(*[c.AttemptWithheld(*held) for held in fx.held])
         elif kind == 1:
             do(c.Resume(x.id, "ann", "", key))
         elif kind == 2:
-            do(c.Held(x.id, attempt.segment, scope.path, attempt.number))
+            do(c.AttemptWithheld(x.id, attempt.segment, scope.path, attempt.number))
         elif kind == 3:
             self.machine.do(c.Terminate(x.id, "ann", "", key))
             assert x.status == "terminated"
@@ -59,7 +59,7 @@ class Steered(Driver):
             step = self.plan.segments[attempt.segment].steps[-1]
             before = encode_execution(x)
             answer = do(c.SkipStep(x.id, step, scope.path, b"\x01", "ann", "", key)).answers[0]
-            if isinstance(answer, Refused):
+            if isinstance(answer, CommandRefused):
                 assert encode_execution(x) == before, "what is refused changes nothing"
 
     def retry(self, id: str, key: str) -> None:
@@ -83,7 +83,7 @@ class Steered(Driver):
             return
         origin = decode_execution(self.ended[id])
         step = self.plan.step_ids[self.byte(len(self.plan.step_ids))]
-        made = forked(origin, definition.program, step, id=f"f{self.operations}", inputs=None, results={})
+        made = build_fork(origin, definition.program, step, id=f"f{self.operations}", inputs=None, results={})
         if isinstance(made, str):
             return
         fx = self.machine.do(c.Fork(made.id, encode_execution(made), step, made.tenant, "", "", None))

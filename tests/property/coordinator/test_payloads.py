@@ -7,9 +7,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Accepted, Refused
+from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.state import Execution
-from node.values.references import CHUNK_BYTES, Reference, find, manifest_of
+from node.values.references import CHUNK_BYTES, PayloadReference, find_references, manifest_of
 from tests.unit.coordinator.plans import Machine, chain, done, start
 
 PLAN = chain(2)
@@ -35,7 +35,7 @@ operations = st.lists(
 
 def take(machine: Machine, kind: str, number: int, seconds: float, ids: list[str]) -> None:
     manifest = MANIFESTS[number]
-    reference: Reference = manifest.reference
+    reference: PayloadReference = manifest.reference
     known = machine.state.payloads.view(reference.hash)
     if kind == "put":
         for part in ("pin", "store"):
@@ -44,11 +44,11 @@ def take(machine: Machine, kind: str, number: int, seconds: float, ids: list[str
         machine.do(c.PinPayload(manifest.size, manifest.head, b"".join(manifest.chunks), seconds))
     elif kind == "store":
         answer = machine.do(c.PayloadStored(reference.hash, seconds)).answers[0]
-        assert isinstance(answer, Refused) == (known is None)
+        assert isinstance(answer, CommandRefused) == (known is None)
     elif kind == "start":
         ids.append(f"x{len(ids)}")
         answer = machine.do(start(PLAN, id=ids[-1], context=reference.encoded())).answers[0]
-        assert isinstance(answer, Accepted) == (known is not None and known.stored)
+        assert isinstance(answer, StartAccepted) == (known is not None and known.stored)
     elif kind == "drop":
         machine.now += seconds
         kept = {name for name in machine.state.payloads.rows if needed_at(machine, name)}
@@ -68,7 +68,11 @@ def take(machine: Machine, kind: str, number: int, seconds: float, ids: list[str
 
 def named_by(x: Execution) -> set[bytes]:
     """By its values, whatever else it knows."""
-    return {reference.hash for value in (x.context or b"", *x.outputs.values()) for reference in find(value)}
+    return {
+        reference.hash
+        for value in (x.context or b"", *x.outputs.values())
+        for reference in find_references(value)
+    }
 
 
 def needed_at(machine: Machine, name: bytes) -> bool:

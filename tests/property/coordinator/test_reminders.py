@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.run.decisions import place_of
-from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
+from node.coordinator.run.approvals.decisions import waiting_attempt_key
+from node.coordinator.state.executions.approval_request import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
 from node.coordinator.state.state import Stage
+from node.language.messages import ApprovalPrompt
 from tests.property.coordinator.test_state_machine import APPROVERS, POLICIES, Driver, replay
 from tests.seeds import examples
 from tests.unit.coordinator.plans import Seg, done, image, make_plan, waits
-from workflow.messages import Ask
 
 
 @st.composite
@@ -60,16 +60,16 @@ class Asking(Driver):
             super().act()
             return
         x, scope, attempt = open_ones[self.byte(len(open_ones))]
-        do, place = self.machine.do, place_of(scope, attempt)
+        do, place = self.machine.do, waiting_attempt_key(scope, attempt)
         if kind < 3:
             do(c.TimerFired(x.id, *place), after=1.5)
         elif kind < 5:
             do(
-                c.Say(
+                c.PostApprovalMessage(
                     x.id,
                     "s",
                     place,
-                    [HANDED_ON, ASKED_BACK, REPLIED][self.byte(3)],
+                    [DELEGATED, CLARIFICATION_REQUESTED, REPLIED][self.byte(3)],
                     "ann",
                     "bob",
                     b"\x01",
@@ -99,7 +99,7 @@ class Asking(Driver):
             return super().fair_result(attempt)
         if attempt.resume is not None:
             return done(self.plan, attempt.segment)
-        ask = Ask(b"\x01", [b"\x02"], (), 1.0, 2.0, ("eve",))
+        ask = ApprovalPrompt(b"\x01", [b"\x02"], (), 1.0, 2.0, ("eve",))
         limit = [None, 9.0][self.byte(2)]
         return waits(
             self.plan, attempt.segment, "signal", name="go", duration_s=limit, data=APPROVERS, ask=ask

@@ -12,15 +12,17 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.run.decisions import place_of
-from node.coordinator.state.deadletters import DeadLetterLimits
-from node.coordinator.state.effects import Finished, Refused
+from node.coordinator.run.approvals.decisions import waiting_attempt_key
+from node.coordinator.state.effects import CommandRefused, FinishedExecution
+from node.coordinator.state.executions.deadletters import DeadLetterLimits
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import LEVEL
 from node.coordinator.state.state import Limits, Stage, State, decode_execution, encode_execution, scopes_of
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.features import schema
+from node.language import codec
+from node.language.messages import ApproverRequirements, RetryPolicy, StepPolicy
 from tests.seeds import examples
 from tests.unit.coordinator.plans import (
     Machine,
@@ -35,8 +37,6 @@ from tests.unit.coordinator.plans import (
     start,
     waits,
 )
-from workflow import codec
-from workflow.messages import Deciders, RetryPolicy, StepPolicy
 
 APPROVERS = codec.encode(["ann", "bob"])
 FAST = settings(max_examples=examples(150), deadline=None)
@@ -85,7 +85,7 @@ def plans(draw, *, loops=True, max_segments=7):
     type = draw(st.sampled_from(["step", "approval", "approval", "while_loop"]))
     deciders = {}
     if type == "approval" and draw(st.booleans()):
-        asked = Deciders(draw(st.integers(1, 3)), draw(st.booleans()))
+        asked = ApproverRequirements(draw(st.integers(1, 3)), draw(st.booleans()))
         deciders = {segment.steps[0]: asked for segment in plan.segments}
     with_body = {segment.steps[0] for segment in plan.segments if segment.body is not None}
     types = [
@@ -217,16 +217,16 @@ class Driver:
                 value = decision(
                     ["local:ann", "jwt:ann", "local:bob", "local:eve"][value[0] % 4], value[0] > 30
                 )
-            to = place_of(scope, attempt) if self.byte(3) == 0 else None
+            to = waiting_attempt_key(scope, attempt) if self.byte(3) == 0 else None
             segments = [attempt.segment] if to is None and self.byte(2) else None
             before = len(x.journal)
             fx = do(c.Signal(x.id, "go", value, name, ["", "local:ann"][self.byte(2)], to, segments))
-            if isinstance(fx.answers[0], Refused):
+            if isinstance(fx.answers[0], CommandRefused):
                 assert len(x.journal) == before, "what was refused has changed nothing"
         elif kind == 6:
             do(c.TimerFired(x.id, -1, (), 0), after=[1.0, 600.0][self.byte(8) == 0])
         elif kind == 7:
-            do(c.Grant([key]), c.DropDefinitions([self.plan.hash]))
+            do(c.GrantWrites([key]), c.DropDefinitions([self.plan.hash]))
         elif kind in (14, 15) and attempt.dead:
             self.decide(attempt.dead)
         elif kind == 8 and (x.ending or scope.failed):
@@ -238,12 +238,12 @@ class Driver:
         """What operators do about a dead letter; some of it is refused."""
         kind = self.byte(4)
         if kind == 0:
-            self.machine.do(c.PurgeLetters([number, 0]))
+            self.machine.do(c.PurgeDeadLettersCommand([number, 0]))
         elif kind == 1:
-            self.machine.do(c.ResolveLetter(number, bytes([self.byte(128)])))
+            self.machine.do(c.ResolveDeadLetterCommand(number, bytes([self.byte(128)])))
         else:
             edited = bytes([self.byte(128)]) if kind == 2 else None
-            self.machine.do(c.RedriveLetters([number], edited))
+            self.machine.do(c.RedriveDeadLettersCommand([number], edited))
 
     def report(self, x, scope, attempt, kind: int) -> None:
         segment = attempt.segment
@@ -287,11 +287,11 @@ class Driver:
             result = self.fair_result(attempt)
             self.machine.do(c.Completed(*key, result), after=0.1)
         elif attempt.stage == Stage.QUEUED:
-            self.machine.do(c.Grant([key]))
+            self.machine.do(c.GrantWrites([key]))
         elif attempt.stage == Stage.HELD:
             self.machine.do(c.Resume(x.id, "me", "", ""))
         elif attempt.dead and not attempt.due:
-            self.machine.do(c.PurgeLetters([attempt.dead]))
+            self.machine.do(c.PurgeDeadLettersCommand([attempt.dead]))
         elif attempt.stage == Stage.SIGNAL:
             value = decision(f"local:u{x.held}", False) if self.plan.deciders else b"\x01"
             self.machine.do(c.Signal(x.id, attempt.name or "", value))
@@ -365,7 +365,7 @@ def test_what_the_store_holds_and_the_tail_of_the_log_give_an_equal_state(plan, 
         store = LiveStore(Path(directory) / "live.db")
         try:
             state = State()
-            ended: list[Finished] = []
+            ended: list[FinishedExecution] = []
             job: FlushJob | None = None
             accepted = 0
             for index, data in enumerate(log, start=1):
@@ -419,7 +419,7 @@ def test_what_runs_does_not_depend_on_the_order_of_completion(plan, rng):
 
 @given(st.lists(st.tuples(st.floats(0, 1e6), st.integers(0, 3)), max_size=40))
 def test_timers_fire_once_never_early_and_in_bounded_time(script):
-    from node.coordinator.leader.timers import TimerWheel
+    from node.coordinator.leader.timer_wheel import TimerWheel
     from node.coordinator.state.effects import TimerKey
 
     wheel = TimerWheel()

@@ -15,6 +15,7 @@ import pytest
 import pytest_asyncio
 
 from gossip import Address, Gossip, Keyring
+from gossip.encryption import PacketCipher
 from gossip.messages import (
     ANONYMOUS,
     Ack,
@@ -28,7 +29,6 @@ from gossip.messages import (
     Suspect,
     encode_datagram,
 )
-from gossip.seal import Seal
 
 KEY = b"k" * 32
 SOURCE = Address("127.0.0.1", 9)
@@ -43,8 +43,8 @@ async def member() -> AsyncIterator[Gossip]:
         yield gossip
 
 
-def stranger(key: bytes = KEY, cluster: str = "c", session: bytes = b"stranger") -> Seal:
-    return Seal(Keyring([key]), cluster, session=session)
+def stranger(key: bytes = KEY, cluster: str = "c", session: bytes = b"stranger") -> PacketCipher:
+    return PacketCipher(Keyring([key]), cluster, session=session)
 
 
 def valid(rng: random.Random) -> list[object]:
@@ -90,7 +90,7 @@ async def test_mutated_packets_change_nothing_and_are_counted(member: Gossip) ->
     before, sent = beliefs(member), member.stats().sent
     sealer = stranger()
     for _ in range(PACKETS):
-        packet = bytearray(sealer.seal(encode_datagram(valid(rng))))  # type: ignore[arg-type]
+        packet = bytearray(sealer.encrypt(encode_datagram(valid(rng))))  # type: ignore[arg-type]
         match rng.randrange(4):
             case 0:
                 packet[rng.randrange(len(packet))] ^= 1 << rng.randrange(8)
@@ -115,13 +115,13 @@ async def test_foreign_clusters_change_nothing_and_are_counted_apart(
     before = beliefs(member)
     sealer = stranger(key, cluster)
     for _ in range(100):
-        member.on_datagram(sealer.seal(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
+        member.on_datagram(sealer.encrypt(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
     assert beliefs(member) == before
     assert member.stats().dropped[reason] == 100
 
 
 async def test_replays_change_nothing_and_are_counted(member: Gossip) -> None:
-    packet = stranger().seal(encode_datagram([Alive(NodeId("n2"), 3, SOURCE, b"", 1)]))
+    packet = stranger().encrypt(encode_datagram([Alive(NodeId("n2"), 3, SOURCE, b"", 1)]))
     member.on_datagram(packet, SOURCE)
     before = beliefs(member)
     for _ in range(100):
@@ -136,7 +136,7 @@ async def test_strangers_on_the_stream_get_no_answer(member: Gossip) -> None:
     for sealed in (False, True):
         body = rng.randbytes(200)
         if sealed:
-            body = stranger(b"x" * 32).seal(body)
+            body = stranger(b"x" * 32).encrypt(body)
         reader, writer = await asyncio.open_connection(*member.address)
         writer.write(len(body).to_bytes(4, "big") + body)
         assert await reader.read() == b""
@@ -160,7 +160,7 @@ async def test_sealed_nonsense_is_malformed_and_changes_nothing(member: Gossip) 
     sealer = stranger()
     for _ in range(PACKETS):
         plain = msgspec.msgpack.encode(_nonsense(rng, 3)) if rng.random() < 0.5 else rng.randbytes(30)
-        member.on_datagram(sealer.seal(plain), SOURCE)
+        member.on_datagram(sealer.encrypt(plain), SOURCE)
     assert beliefs(member) == before
 
 
@@ -168,7 +168,7 @@ async def test_sealed_claims_of_a_faulty_member_never_raise(member: Gossip) -> N
     rng = random.Random(6)
     sealer = stranger()
     for _ in range(PACKETS):
-        member.on_datagram(sealer.seal(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
+        member.on_datagram(sealer.encrypt(encode_datagram(valid(rng))), SOURCE)  # type: ignore[arg-type]
     assert member.status().phase == "member"
     member._running().check_invariants()
     me = member.get("n1")

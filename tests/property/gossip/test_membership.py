@@ -13,8 +13,18 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from gossip.broadcast import BroadcastQueue
 from gossip.core import Membership
-from gossip.effects import Answer, Ask, AskFailed, CallSeeds, Effect, Request, Response, Send
-from gossip.errors import Rejected
+from gossip.effects import (
+    ContactSeeds,
+    Effect,
+    Request,
+    Response,
+    SendDatagram,
+    SendStreamRequest,
+    SendStreamResponse,
+    StreamRequestFailed,
+)
+from gossip.encryption import Keyring, PacketCipher
+from gossip.errors import PacketRejected
 from gossip.messages import (
     Address,
     Alive,
@@ -28,8 +38,7 @@ from gossip.messages import (
     decode_datagram,
     encode_datagram,
 )
-from gossip.seal import Keyring, Seal
-from gossip.settings import Settings
+from gossip.settings import GossipSettings
 from tests.seeds import examples
 from tests.unit.gossip.builders import address_of, alive, instance_of, membership, node
 
@@ -75,7 +84,7 @@ class Cluster(RuleBasedStateMachine):
             address=address_of(name),
             meta=b"",
             instance=instance_of(name) + 10_000 * self.lives[name],
-            settings=Settings(tombstone_s=100_000.0),
+            settings=GossipSettings(tombstone_s=100_000.0),
             rng=random.Random(f"{name}/{self.lives[name]}"),
         )
 
@@ -88,15 +97,15 @@ class Cluster(RuleBasedStateMachine):
             self.join(name, "n1")
 
     def join(self, name: str, seed: str) -> None:
-        self.perform(name, [Ask(address_of(seed), self.cores[name].open_exchange())])
+        self.perform(name, [SendStreamRequest(address_of(seed), self.cores[name].open_exchange())])
 
     def perform(self, name: str, effects: list[Effect]) -> None:
         for effect in effects:
-            if isinstance(effect, Send):
+            if isinstance(effect, SendDatagram):
                 self.datagrams.append(Datagram(name, effect.address, encode_datagram(effect.messages)))
-            elif isinstance(effect, Ask):
+            elif isinstance(effect, SendStreamRequest):
                 self.calls.append(Call(name, effect.address, effect.request))
-            elif isinstance(effect, CallSeeds):
+            elif isinstance(effect, ContactSeeds):
                 others = [other for other in NAMES if other != name]
                 self.seed_calls += 1
                 self.join(name, others[self.seed_calls % len(others)])
@@ -116,13 +125,13 @@ class Cluster(RuleBasedStateMachine):
         if call.asker in self.gone:
             return
         target = self.owner(call.address)
-        response: Response | AskFailed = AskFailed(call.request)
+        response: Response | StreamRequestFailed = StreamRequestFailed(call.request)
         if target is not None:
             effects = self.cores[target].handle(self.now, call.request)
-            answers = [effect.response for effect in effects if isinstance(effect, Answer)]
+            answers = [effect.response for effect in effects if isinstance(effect, SendStreamResponse)]
             assert len(answers) == 1, "every request has one answer"
             response = answers[0]
-            self.perform(target, [effect for effect in effects if not isinstance(effect, Answer)])
+            self.perform(target, [effect for effect in effects if not isinstance(effect, SendStreamResponse)])
         core = self.cores[call.asker]
         self.perform(call.asker, core.handle(self.now, response, call.address))
 
@@ -187,7 +196,9 @@ class Cluster(RuleBasedStateMachine):
     def a_call_fails(self, at: int) -> None:
         call = self.calls.pop(at % len(self.calls))
         if call.asker not in self.gone:
-            self.perform(call.asker, self.cores[call.asker].handle(self.now, AskFailed(call.request)))
+            self.perform(
+                call.asker, self.cores[call.asker].handle(self.now, StreamRequestFailed(call.request))
+            )
 
     @rule(who=index_of, meta=st.binary(max_size=4))
     def metadata_changes(self, who: int, meta: bytes) -> None:
@@ -361,16 +372,16 @@ def test_the_queue_is_the_naive_one(acts: list[Update | int], limit: int) -> Non
 @given(order=st.lists(st.integers(1, 40), min_size=1, max_size=120))
 def test_the_replay_window_is_a_set(order: list[int]) -> None:
     """Within its width a counter is taken exactly once, in whatever order."""
-    sender = Seal(Keyring([b"k" * 32]), "c", session=b"sessionA")
-    receiver = Seal(Keyring([b"k" * 32]), "c", session=b"sessionB")
-    packets = [sender.seal(bytes([i])) for i in range(41)]
+    sender = PacketCipher(Keyring([b"k" * 32]), "c", session=b"sessionA")
+    receiver = PacketCipher(Keyring([b"k" * 32]), "c", session=b"sessionB")
+    packets = [sender.encrypt(bytes([i])) for i in range(41)]
     seen: set[int] = set()
     for index in order:
         if index in seen:
-            with pytest.raises(Rejected, match="replayed"):
-                receiver.open(packets[index], bytes_max=1_400)
+            with pytest.raises(PacketRejected, match="replayed"):
+                receiver.decrypt(packets[index], bytes_max=1_400)
         else:
-            assert receiver.open(packets[index], bytes_max=1_400) == bytes([index])
+            assert receiver.decrypt(packets[index], bytes_max=1_400) == bytes([index])
         seen.add(index)
 
 

@@ -15,7 +15,7 @@ CONFIG = Config(voters={"n1": "a"})
 
 
 def opened(disk: SimulatedDisk) -> FileSnapshotStore:
-    return FileSnapshotStore.open("/s", files=disk, kept_max=1)
+    return FileSnapshotStore.open("/s", files=disk, retained_max=1)
 
 
 def chunks_of(index: int) -> list[bytes]:
@@ -23,7 +23,7 @@ def chunks_of(index: int) -> list[bytes]:
 
 
 def source_with(index: int) -> tuple[FileSnapshotStore, SnapshotMeta]:
-    store = FileSnapshotStore.open("/s", files=SimulatedDisk(), kept_max=1)
+    store = FileSnapshotStore.open("/s", files=SimulatedDisk(), retained_max=1)
     return store, store.write(index, 1, CONFIG, chunks_of(index))
 
 
@@ -63,8 +63,8 @@ def test_a_crash_at_every_change_leaves_whole_snapshots_and_the_newest_finished_
             newest_done = max(done, default=0)
             assert (0 if latest is None else latest.index) in (newest_done, newest_done + 10)
             assert not [name for name in disk.names() if name.endswith((".tmp", ".damaged"))]
-            assert len(store.kept()) <= 1
-            for meta in store.kept():
+            assert len(store.retained()) <= 1
+            for meta in store.retained():
                 assert list(store.chunks(meta)) == chunks_of(meta.index)
             # Whatever was being received goes on to its end.
             source, meta = source_with(newest_done + 10)

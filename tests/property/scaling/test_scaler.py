@@ -5,7 +5,13 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.worker.scaling import FULL, IDLE, Bounds, Capacity, Scaler
+from node.worker.autoscaling.scaler import (
+    GROW_UTILIZATION,
+    SHRINK_UTILIZATION,
+    Scaler,
+    ScalingCapacity,
+    ScalingLimits,
+)
 
 WAVERS = 9 / 7 - 1e-6  # highest to lowest load of what must not move a number twice
 
@@ -13,7 +19,7 @@ WAVERS = 9 / 7 - 1e-6  # highest to lowest load of what must not move a number t
 @st.composite
 def scalers(draw) -> Scaler:
     least = draw(st.integers(0, 20))
-    bounds = Bounds(
+    bounds = ScalingLimits(
         least=least,
         most=draw(st.integers(least, 60)),
         grow_after_s=draw(st.floats(0, 10)),
@@ -26,7 +32,7 @@ loads = st.floats(0, 100) | st.none()
 steps_s = st.floats(0, 30)
 
 
-capacities = st.builds(Capacity, st.integers(1, 16), st.integers(0, 30))
+capacities = st.builds(ScalingCapacity, st.integers(1, 16), st.integers(0, 30))
 
 
 @given(scalers(), capacities, st.lists(st.tuples(steps_s, loads)))
@@ -39,10 +45,10 @@ def test_the_number_stays_within_its_bounds_and_moves_towards_the_load(scaler, c
         assert scaler.bounds.least <= after <= scaler.bounds.most
         if after > before:
             assert load is not None
-            assert load > FULL * capacity.of(before)
+            assert load > GROW_UTILIZATION * capacity.of(before)
         if after < before:
             assert load is not None
-            assert load <= IDLE * capacity.of(before - 1) + 1e-6
+            assert load <= SHRINK_UTILIZATION * capacity.of(before - 1) + 1e-6
 
 
 wavering = st.lists(st.tuples(steps_s, st.floats(1, WAVERS)), max_size=200)
@@ -64,5 +70,5 @@ def test_a_steady_load_ends_in_a_number_that_fits(scaler, capacity, load):
     for look in range(4):
         scaler.look(look * 61.0, load, capacity)
     number = scaler.number
-    assert load <= FULL * capacity.of(number) or number == bounds.most
-    assert number <= bounds.least or load > IDLE * capacity.of(number - 1) - 1e-6
+    assert load <= GROW_UTILIZATION * capacity.of(number) or number == bounds.most
+    assert number <= bounds.least or load > SHRINK_UTILIZATION * capacity.of(number - 1) - 1e-6

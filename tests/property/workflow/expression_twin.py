@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
-from workflow.steps.casing import SPACE, lower, upper
-from workflow.values import MapSlice, byte_len, parse_float, text_form, to_number
+from node.language.steps.casing import SPACE, lower, upper
+from node.language.values import MapSlice, byte_len, parse_float, text_form, to_number
 
 
 class Fails(Exception):

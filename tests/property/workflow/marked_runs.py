@@ -9,26 +9,30 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.definitions import Compiled
-from node.coordinator.leader.marking import entry_of, keys_for, marks_of
-from node.coordinator.leader.scheduler import is_current, key_of
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.leader.scheduling.scheduler import is_current, key_of
+from node.coordinator.leader.security.classification import (
+    classification_of,
+    inbound_encryption_for,
+    task_keys_for,
+)
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.effects import Accepted, Effects, Ready, TimerSet
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.effects import Effects, ReadyAttempt, StartAccepted, TimerSet
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import Execution, Stage, State, encode_execution
+from node.language import codec
+from node.language.messages import SegmentResult, WorkflowClassification
+from node.language.plan import Plan
+from node.language.steps.base import HttpRequest, HttpResponse, RunState, Services, Settings, Step, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.values import Value, from_json
 from node.tenants import key_of as key_in
-from node.values.marking import marked_inputs
-from node.worker.access import NO_ACCESS, Access
-from node.worker.marking import Marking
-from node.worker.segments import LoadedPlan, Segments
-from workflow import codec
-from workflow.messages import Marks, SegmentResult
-from workflow.plan import Plan
-from workflow.steps.base import HttpRequest, HttpResponse, RunState, Services, Settings, Step, StepType
-from workflow.steps.registry import LEVEL1
-from workflow.values import Value, from_json
+from node.values.classified_inputs import encrypt_classified_inputs
+from node.worker.data_protection.classification import TaskClassifier
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.runtime.segment_executor import LoadedPlan, SegmentExecutor
 
 TENANT, TENANT_KEY, ROW = "default", bytes(range(32)), bytes(range(13))
 CLINIC = "https://clinic.example/"
@@ -53,26 +57,32 @@ class Done(NamedTuple):
 
 
 @lru_cache(maxsize=16)
-def _compiled(text: str) -> tuple[Compiled, LoadedPlan]:
+def _compiled(text: str) -> tuple[CompiledDefinition, LoadedPlan]:
     compiled = language_compiler({**LEVEL1, **OWN})(text.encode())
-    return compiled, Segments(Services(step_types=OWN)).load(compiled.plan, compiled.payload)
+    return compiled, SegmentExecutor(Services(step_types=OWN)).load(compiled.plan, compiled.payload)
 
 
 class Run:
     """Of the workflow `main`, to its end. `kept`: marks beside it."""
 
     def __init__(
-        self, workflows: Mapping[str, Any], kept: Marks | None, inputs: Mapping[str, Any], brought: str
+        self,
+        workflows: Mapping[str, Any],
+        kept: WorkflowClassification | None,
+        inputs: Mapping[str, Any],
+        brought: str,
     ) -> None:
         self.done: list[Done] = []
         self.state = state = State()
         state.level = LEVEL
         self._brought, self._now = brought, 1e9
         self._ended: dict[str, Execution] = {}
-        self._ready: list[Ready] = []
+        self._ready: list[ReadyAttempt] = []
         self._timers: list[TimerSet] = []
         moment = datetime.fromtimestamp(self._now, UTC)
-        self._segments = Segments(Services(Settings(allow_http=True), lambda: moment, self._answer, OWN))
+        self._segments = SegmentExecutor(
+            Services(Settings(allow_http=True), lambda: moment, self._answer, OWN)
+        )
         plans = {name: _compiled(json.dumps(workflow)) for name, workflow in workflows.items()}
         self._loaded = {compiled.plan: loaded for compiled, loaded in plans.values()}
         for name, (compiled, _) in plans.items():
@@ -81,12 +91,14 @@ class Run:
         if kept is not None:
             state.marks[TENANT, "main"] = kept
         main, given = plans["main"][0], codec.encode(from_json(dict(inputs)))
-        marks = marks_of(state, TENANT, "main", main.control)
-        context, row = (given, None) if marks is None else marked_inputs(TENANT_KEY, marks, ROW, given)
+        marks = classification_of(state, TENANT, "main", main.control)
+        context, row = (
+            (given, None) if marks is None else encrypt_classified_inputs(TENANT_KEY, marks, ROW, given)
+        )
         (answer,) = self._do(
             c.Start(ROW.hex(), main.plan, "main", 1, context, 5, {}, TENANT, 0.0, row=row)
         ).answers
-        assert isinstance(answer, Accepted)
+        assert isinstance(answer, StartAccepted)
         assert answer.execution is not None
         while not answer.execution.status:
             self._go_on()
@@ -114,23 +126,27 @@ class Run:
             self._do(c.TimerFired(timer.key.id, timer.key.segment, timer.key.path, timer.key.attempt))
         elif is_current(ready := self._ready.pop()):
             if ready.attempt.stage == Stage.QUEUED:
-                self._do(c.Grant([key_of(ready)]))
+                self._do(c.GrantWrites([key_of(ready)]))
             else:
                 self._run(ready)
 
-    def _run(self, ready: Ready) -> None:
+    def _run(self, ready: ReadyAttempt) -> None:
         x, task, access = ready.execution, task_for(ready, None, self.state.level), NO_ACCESS
         loaded = self._loaded[task.plan_hash]
         if x.key_rows is not None:
-            keys = keys_for(self.state, x, ready.attempt)
-            access = Access(None, None, marking=Marking(TENANT_KEY, keys, loaded.plan, loaded.flows, None))
+            keys = task_keys_for(self.state, x, ready.attempt)
+            access = TaskAccess(
+                None, None, classifier=TaskClassifier(TENANT_KEY, keys, loaded.plan, loaded.flows, None)
+            )
         result = _at_once(self._segments.run(loaded, task, access))
         self.done.append(Done((x.workflow_id, task.segment, task.path), loaded.plan, result))
         self._do(c.Completed(*key_of(ready), result))
         if (wait := result.wait) is not None and wait.name == DIAGNOSIS:
-            entry = entry_of(self.state, x, ready.program.plan, [loaded.plan.steps[wait.step].id])
-            sealer, payload = entry.sealer(TENANT_KEY) if entry else None, codec.encode(self._brought)
-            self._do(c.Signal(x.id, DIAGNOSIS, sealer.seal(payload) if sealer else payload))
+            entry = inbound_encryption_for(
+                self.state, x, ready.program.plan, [loaded.plan.steps[wait.step].id]
+            )
+            sealer, payload = entry.encryptor(TENANT_KEY) if entry else None, codec.encode(self._brought)
+            self._do(c.Signal(x.id, DIAGNOSIS, sealer.encrypt(payload) if sealer else payload))
 
     async def _answer(self, request: HttpRequest) -> HttpResponse:
         body = self._brought.encode() if request.url.startswith(CLINIC) else request.body or b""

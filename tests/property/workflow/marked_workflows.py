@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import Any, NamedTuple
 
+from node.language.classification.propagation import validate_classification
+from node.language.messages import WorkflowClassification
 from tests.property.workflow.marked_runs import CLINIC, DIAGNOSIS
-from workflow.classes.way import checked_marks
-from workflow.messages import Marks
 
 Json = dict[str, Any]
 INPUTS = ("email", "iban", "amount")
@@ -17,7 +17,7 @@ class Case(NamedTuple):
     """`workflows`: `main`, and those that it may start. `kept`: the marks of a `main` of level 1."""
 
     workflows: dict[str, Json]
-    kept: Marks | None
+    kept: WorkflowClassification | None
 
     def unmarked(self) -> dict[str, Json]:
         return {
@@ -35,7 +35,7 @@ def case_of(rng: Random) -> Case:
     if rng.random() < 0.2:
         main = _level1(rng, brings=True)
         steps = {node["id"]: "health" for node in main["nodes"] if node["type"] == "http"}
-        return Case({"main": main}, checked_marks(["context.email"], {"iban": "payment"}, steps))
+        return Case({"main": main}, validate_classification(["context.email"], {"iban": "payment"}, steps))
     workflows = {"main": _Level2(rng, "child").workflow(6)}
     if rng.random() < 0.85:
         workflows["main"] |= {"subject": "inputs.email", "inputs": {"iban": {"class": "payment"}}}

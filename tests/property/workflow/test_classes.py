@@ -12,13 +12,13 @@ import msgspec
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from node.language import codec
+from node.language.classification.propagation import classified_flow_of
+from node.language.messages import BUILT_IN_CLASSES
 from node.values.class_keys import ClassKeys
-from node.values.marked import locks_in
+from node.values.classified_format import key_scopes_in
 from tests.property.workflow.marked_runs import TENANT_KEY, Done, Run
 from tests.property.workflow.marked_workflows import Case, case_of
-from workflow import codec
-from workflow.classes.way import way_of
-from workflow.messages import BUILT_IN_CLASSES
 
 EXAMPLES = 5000 if os.environ.get("THAIYYAL_SOAK") else 25
 MARKERS = {"personal": "ann@example.org", "payment": "DE02-1203-0000", "health": "a broken leg"}
@@ -97,9 +97,14 @@ def check_way(case: Case, run: Run) -> None:
     found: dict[str, set[str]] = {}
     for done in run.done:
         for step, value in done.result.outputs.items():
-            found.setdefault(plan.steps[step].id, set()).update(*[lock.classes for lock in locks_in(value)])
-    foreseen = {id: set(classes) for id, classes in way_of(plan, case.kept).results.items()}
-    if plan.definition.written.item_subjects.keys() - (plan.marks.steps if plan.marks else {}).keys():
+            found.setdefault(plan.steps[step].id, set()).update(
+                *[lock.classes for lock in key_scopes_in(value)]
+            )
+    foreseen = {id: set(classes) for id, classes in classified_flow_of(plan, case.kept).results.items()}
+    if (
+        plan.definition.classification.item_subjects.keys()
+        - (plan.classification.steps if plan.classification else {}).keys()
+    ):
         found = {id: classes - {"personal"} for id, classes in found.items()}  # of items that got no other
     assert {id: classes for id, classes in found.items() if not classes <= foreseen[id]} == {}
     may_differ = plan.bodies or any(segment.error_edges for segment in plan.segments)
@@ -108,7 +113,7 @@ def check_way(case: Case, run: Run) -> None:
 
 def keys_of(run: Run, *, without: str = "") -> ClassKeys:
     """By the rows of the state, as a reader gets them."""
-    rows = {lock.row for done in run.done for _, value in values_of(done) for lock in locks_in(value)}
+    rows = {lock.row for done in run.done for _, value in values_of(done) for lock in key_scopes_in(value)}
     known, names = run.state.key_rows, [name for name in BUILT_IN_CLASSES if name != without]
     return ClassKeys(TENANT_KEY, parts={row: {name: known.part(row, name) for name in names} for row in rows})
 
@@ -129,7 +134,7 @@ def course_of(done: Done) -> object:
 
 
 def read(done: Done, keys: ClassKeys) -> dict[str, Any]:
-    return {name: codec.decode(keys.open(value, lambda _: "[mask]")) for name, value in values_of(done)}
+    return {name: codec.decode(keys.decrypt(value, lambda _: "[mask]")) for name, value in values_of(done)}
 
 
 def values_of(done: Done) -> Iterator[tuple[str, bytes]]:

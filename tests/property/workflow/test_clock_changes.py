@@ -14,7 +14,7 @@ from importlib.resources import files
 
 import pytest
 
-from workflow.level2 import dates
+from node.language.v2.expressions import dates
 
 ENDURANCE = bool(os.environ.get("THAIYYAL_ENDURANCE"))
 DAYS = (1, -1, 7, -30, 365) if ENDURANCE else (1, -1)

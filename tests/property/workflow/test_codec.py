@@ -9,8 +9,8 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from workflow import codec
-from workflow.values import (
+from node.language import codec
+from node.language.values import (
     Bytes,
     Int64,
     JsonNumber,

@@ -8,10 +8,8 @@ from typing import Any
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from tests.property.workflow import expression_twin as twin
-from tests.seeds import examples
-from workflow import codec
-from workflow.expressions import (
+from node.language import codec
+from node.language.expressions import (
     EngineCrash,
     EvalContext,
     EvalError,
@@ -20,6 +18,8 @@ from workflow.expressions import (
     evaluate_value,
     simple_condition,
 )
+from tests.property.workflow import expression_twin as twin
+from tests.seeds import examples
 
 INPUT = {
     "age": 30.0,

@@ -9,13 +9,13 @@ from typing import Any
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from node.coordinator.state.program import Program
+from node.coordinator.state.executions.program import Program
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import Plan, compile_plan
+from node.language.v2.shapes import DataField
+from node.language.v2.step_types import SHAPES
 from tests.seeds import examples
-from workflow.definition import LoadError
-from workflow.level2.shapes import DataField
-from workflow.level2.types import SHAPES
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
 
 # fmt: off
 JUNK = st.sampled_from([

@@ -7,10 +7,10 @@ import contextlib
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from workflow.level2.functions import FUNCTIONS
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import ExpressionError, Scope
-from workflow.level2.templates import compile_template
+from node.language.v2.expressions.functions import FUNCTIONS
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.templates import compile_template
 
 # fmt: off
 PIECES = [
@@ -28,7 +28,7 @@ VALUES = st.recursive(
 
 def try_it(text: str, value: object) -> None:
     with contextlib.suppress(ExpressionError):
-        compile_expression(text).evaluate(Scope({"input": value, "x": value}, current=value))
+        compile_expression(text).evaluate(ExpressionScope({"input": value, "x": value}, current=value))
 
 
 @settings(max_examples=400, deadline=None)
@@ -47,9 +47,11 @@ def test_any_text(text: str, value: object) -> None:
 @given(st.sampled_from(sorted(FUNCTIONS)), st.lists(VALUES, max_size=3))
 def test_every_function_with_any_arguments(name: str, arguments: list[object]) -> None:
     names = {f"a{i}": value for i, value in enumerate(arguments)}
-    places = [f"{'x => ' if i in FUNCTIONS[name].calls else ''}a{i}" for i in range(len(arguments))]
+    places = [
+        f"{'x => ' if i in FUNCTIONS[name].lambda_positions else ''}a{i}" for i in range(len(arguments))
+    ]
     with contextlib.suppress(ExpressionError):
-        compile_expression(f"{name}({', '.join(places)})").evaluate(Scope(names))
+        compile_expression(f"{name}({', '.join(places)})").evaluate(ExpressionScope(names))
 
 
 @settings(max_examples=100, deadline=None)
@@ -58,4 +60,4 @@ def test_any_template(text: str) -> None:
     with contextlib.suppress(ExpressionError):
         template = compile_template(text)
         if template is not None:
-            template.fill(Scope({"a": 1.0, "x": "t"}))
+            template.fill(ExpressionScope({"a": 1.0, "x": "t"}))

@@ -10,11 +10,11 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from node.language.errors import StepFailed
+from node.language.steps.base import RunState, Services, Step, StepType
+from node.language.values import Value
 from tests.level2_rig import level2, results
 from tests.seeds import examples
-from workflow.errors import StepFailed
-from workflow.steps.base import RunState, Services, Step, StepType
-from workflow.values import Value
 
 PORTS = ("a", "b")
 

@@ -8,13 +8,13 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from workflow.definition import Definition, LoadError
-from workflow.execute import run_local
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import Services
-from workflow.steps.registry import LEVEL1
-from workflow.values import to_json
+from node.language.definition import Definition, LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_local
+from node.language.steps.base import Services
+from node.language.steps.registry import LEVEL1
+from node.language.values import to_json
 
 json_values = st.recursive(
     st.one_of(st.none(), st.booleans(), st.integers(), st.floats(allow_nan=False), st.text(max_size=8)),

@@ -10,11 +10,11 @@ from unittest.mock import patch
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from node.language.v2.formats import columns, csv_reading, csv_writing
+from node.language.v2.formats.csv_reading import read_csv
+from node.language.v2.formats.csv_writing import write_table
+from node.language.v2.formats.tables import TableOptions
 from tests.seeds import examples
-from workflow.level2.formats import columns, csv_reading, csv_writing
-from workflow.level2.formats.csv_reading import read_csv
-from workflow.level2.formats.csv_writing import write_table
-from workflow.level2.formats.tables import TableOptions
 
 CELLS = st.text(st.sampled_from('ab01 ,;\t|"\n\r=-.é'), max_size=6) | st.text(max_size=6).filter(
     lambda text: "\0" not in text
@@ -85,7 +85,7 @@ VALUES = (
     st.booleans(),
 )
 def test_many_cells_are_written_as_each_alone(values: list[Any], delimiter: str, guard: bool) -> None:
-    cells = csv_writing._Cells(delimiter, guard)
+    cells = csv_writing._CellFormatter(delimiter, guard)
     rows = [{"k": "k", "v": value} for value in values]
     found = write_table(rows, ["k", "v"], delimiter=delimiter, header=False, guard_formulas=guard)
     assert found == "".join(f"k{delimiter}{cells.text(value)}\n" for value in values)
@@ -108,11 +108,11 @@ def test_many_cells_are_written_as_each_alone(values: list[Any], delimiter: str,
 def test_many_cells_are_numbers_where_each_alone_is_one(cells: list[str]) -> None:
     alone = [None if cell == "null" else cell and columns._number(cell) for cell in cells]
     is_number = all(value is not None or cell == "null" for cell, value in zip(cells, alone, strict=True))
-    column = columns.Column()
+    column = columns.InferredColumn()
     found = column.values(cells)
     if is_number:
         assert [(value, type(value)) for value in found] == [(value, type(value)) for value in alone]
-        assert column.earlier(found) == cells
+        assert column.earlier_cells(found) == cells
     else:
         assert (column.is_text, list(found)) == (True, cells)
 

@@ -9,11 +9,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec import json as msgspec_json
 
-from node.api.render import value_json
-from workflow import codec
-from workflow.execute import run_local
-from workflow.payload import load
-from workflow.values import Bytes, from_json, to_json
+from node.api.responses.render import value_json
+from node.language import codec
+from node.language.loading.loader import load
+from node.language.runtime.executor import run_local
+from node.language.values import Bytes, from_json, to_json
 
 PASSES = load(
     {

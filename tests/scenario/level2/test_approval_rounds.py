@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.operations import Fork, Retry
+from node.coordinator.operations import ForkOperation, RetryOperation
 from node.coordinator.run import commands as c
-from node.coordinator.run.decisions import waiting_for
-from node.coordinator.state.levels import LEVEL_0_23
+from node.coordinator.run.approvals.decisions import waiting_for
+from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.errors import Conflict
+from node.language import codec
 from tests.level2_rig import Level2, level2, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, refused, send
 from tests.scenario.level2.test_running import edges, node
 from tests.waiting import until
-from workflow import codec
 
 NAME = "approval:boss"
 NO = {"approved": False}
@@ -84,7 +84,7 @@ async def test_a_surplus_early_vote_counts_neither_for_the_next_round_nor_in_a_f
         await next_round(it, id)
         await next_round(it, id)
         await until(lambda: paths(it, id) == [(1,)])
-        await it.engine.operate(id, Fork("fork", "boss", path=(1,)))
+        await it.engine.operate(id, ForkOperation("fork", "boss", path=(1,)))
         await until(lambda: paths(it, "fork") == [(1,)])
 
 
@@ -147,14 +147,14 @@ async def test_replicas_refuse_a_second_early_decision_from_feature_level_20_on(
 ) -> None:
     async with level2(level=level) as it:
         x = it.engine.state.executions[(await it.start(looped())).id]
-        segments = [each.segment for each in it.engine.signalling.awaited(x.plan) if each.step == "boss"]
+        segments = [each.segment for each in it.engine.signals.awaited(x.plan) if each.step == "boss"]
         command = c.Signal(x.id, NAME, codec.encode(YES), segments=segments)
         await asyncio.gather(it.engine.propose(command), it.engine.propose(command), return_exceptions=True)
         assert len(x.signals[NAME]) == buffered
 
 
 async def test_a_round_that_is_no_longer_retained_still_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.coordinator.run.asking.closed_max", 0)
+    monkeypatch.setattr("node.coordinator.run.approvals.approval_requests.closed_max", 0)
     async with level2() as it:
         id = (await it.start(looped())).id
         await send(it, id, NAME, YES, ANN)
@@ -176,5 +176,5 @@ async def test_an_approval_that_a_retry_repeats_ignores_an_earlier_decision() ->
         await send(it, id, NAME, YES, ANN)
         await next_round(it, id)
         assert (await it.end(id)).status == "failed"
-        await it.engine.operate(id, Retry())
+        await it.engine.operate(id, RetryOperation())
         await until(lambda: paths(it, id) == [()])

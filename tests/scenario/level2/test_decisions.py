@@ -10,20 +10,20 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView, SignalView
-from node.coordinator.operations import Fork, Pause, Skip
+from node.coordinator.operations import ForkOperation, PauseOperation, SkipOperation
 from node.coordinator.run import commands as c
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
-from node.features.dead_letters.questions import change_one
+from node.features.dead_letters.queries import change_one
+from node.language import codec
+from node.language.steps.base import StepFailed, StepType
+from node.language.values import from_json
 from node.values.references import manifest_of
 from tests.forward_rig import engine_of
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_running import edges, node
 from tests.transcripts import Transcribed, transcribed
 from tests.waiting import until
-from workflow import codec
-from workflow.steps.base import StepFailed, StepType
-from workflow.values import from_json
 
 ANN = Caller("token:4f1c (ann)", "default", "operator", "token")
 BOB = Caller("jwt:bob@example.org", "default", "operator", "jwt", groups=("finance",))
@@ -135,7 +135,7 @@ async def test_what_decides_nothing_and_was_kept_by_an_earlier_release_decides_n
     async with level2() as it:
         id = await waiting(it, asks(), "go")
         x = it.engine.replica.state.executions[id]
-        it.engine.leader.proposing.submit(c.Signal(id, "approval:boss", codec.encode("yes")))
+        it.engine.leader.proposer.submit(c.Signal(id, "approval:boss", codec.encode("yes")))
         await until(lambda: x.signals)
         await send(it, id, "go", None, EVE)
         await until(lambda: not x.signals and waits(it, id) == ["approval:boss"])
@@ -391,15 +391,15 @@ async def test_a_value_for_an_approval_is_of_who_may_decide_and_has_their_login(
         skips = [await waiting(it, payload, "approval:boss") for _ in range(2)]
         for id, who in zip(skips, (ANN, ROOT), strict=True):
             with acting_as(EVE), refused("not_an_approver", transcribed("ann, admins")):
-                await it.engine.operate(id, Skip("boss", (), forged, "ann"))
+                await it.engine.operate(id, SkipOperation("boss", (), forged, "ann"))
             with acting_as(who):
-                await it.engine.operate(id, Skip("boss", (), forged, "ann"))
+                await it.engine.operate(id, SkipOperation("boss", (), forged, "ann"))
             view = await it.end(id)
             assert (output(view), results(view)["boss"]["claimed_by"]) == (who.subject, "ann")
         with acting_as(EVE), refused("not_an_approver"):
-            await it.engine.operate(id, Fork("f" * 26, "yes", results={"boss": forged}))
+            await it.engine.operate(id, ForkOperation("f" * 26, "yes", results={"boss": forged}))
         with acting_as(ANN):
-            fork = await it.engine.operate(id, Fork("f" * 26, "yes", results={"boss": forged}))
+            fork = await it.engine.operate(id, ForkOperation("f" * 26, "yes", results={"boss": forged}))
         assert output(await it.end(fork.id)) == ANN.subject
 
 
@@ -421,12 +421,16 @@ async def test_what_was_decided_stands_for_nothing_else_in_a_fork() -> None:
         assert output(await it.end(id)) == "5 by token:4f1c (ann)"
         with acting_as(EVE):
             with pytest.raises(Conflict, check=transcribed("boss")):
-                await it.engine.operate(id, Fork("a" * 26, "paid", inputs=more))
+                await it.engine.operate(id, ForkOperation("a" * 26, "paid", inputs=more))
             with pytest.raises(Conflict, check=transcribed("price")):
-                await it.engine.operate(id, Fork("b" * 26, "paid", results={"price": codec.encode(9.0)}))
-            same = await it.engine.operate(id, Fork("c" * 26, "paid", results={"tax": codec.encode(3.0)}))
+                await it.engine.operate(
+                    id, ForkOperation("b" * 26, "paid", results={"price": codec.encode(9.0)})
+                )
+            same = await it.engine.operate(
+                id, ForkOperation("c" * 26, "paid", results={"tax": codec.encode(3.0)})
+            )
             assert output(await it.end(same.id)) == "5 by token:4f1c (ann)"
-            again = await it.engine.operate(id, Fork("d" * 26, "boss", inputs=more))
+            again = await it.engine.operate(id, ForkOperation("d" * 26, "boss", inputs=more))
         await until(lambda: waits(it, again.id) == ["approval:boss"])
 
 
@@ -463,11 +467,13 @@ async def test_what_was_decided_in_a_loop_stands_for_nothing_else_in_a_fork() ->
         assert output(await it.end(view.id)) == 5
         with acting_as(EVE):
             with pytest.raises(Conflict, check=transcribed("each")):
-                await it.engine.operate(view.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
+                await it.engine.operate(
+                    view.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+                )
             with refused("not_an_approver", transcribed("boss", "ann, admins")):
                 results = {"each": codec.encode([{"approved": True, "by": "ann"}])}
-                await it.engine.operate(view.id, Fork("b" * 26, "paid", results=results))
-            same = await it.engine.operate(view.id, Fork("c" * 26, "paid"))
+                await it.engine.operate(view.id, ForkOperation("b" * 26, "paid", results=results))
+            same = await it.engine.operate(view.id, ForkOperation("c" * 26, "paid"))
         assert output(await it.end(same.id)) == 5
 
 
@@ -482,14 +488,16 @@ async def test_a_sub_workflow_is_no_way_around_its_approvals() -> None:
             acting_as(EVE),
             refused("not_an_approver", transcribed("boss", "ann, admins")),
         ):
-            await it.engine.operate(parent.id, Skip("ask", (), value))
+            await it.engine.operate(parent.id, SkipOperation("ask", (), value))
         await send(it, child, "approval:boss", YES, ANN)
         assert output(await it.end(parent.id)) == 9
         with (
             acting_as(EVE),
             pytest.raises(Conflict, check=transcribed()),
         ):
-            await it.engine.operate(parent.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
+            await it.engine.operate(
+                parent.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+            )
 
 
 async def test_a_pause_before_a_sub_workflow_is_no_way_around_its_approvals() -> None:
@@ -498,13 +506,13 @@ async def test_a_pause_before_a_sub_workflow_is_no_way_around_its_approvals() ->
         await it.register("ask", {"language": 2} | asks(first=False, approvers=["ann"]))
         parent = await it.start({"nodes": steps, "edges": edges("first>ask")})
         await until(lambda: waits(it, parent.id))
-        await it.engine.operate(parent.id, Pause())
+        await it.engine.operate(parent.id, PauseOperation())
         with acting_as(EVE):
-            await it.engine.operate(parent.id, Skip("first", (), codec.encode(None)))
+            await it.engine.operate(parent.id, SkipOperation("first", (), codec.encode(None)))
             with pytest.raises(Conflict, check=transcribed()):
-                await it.engine.operate(parent.id, Skip("ask", (), codec.encode(True)))
+                await it.engine.operate(parent.id, SkipOperation("ask", (), codec.encode(True)))
         with acting_as(ROOT):
-            await it.engine.operate(parent.id, Skip("ask", (), codec.encode(True)))
+            await it.engine.operate(parent.id, SkipOperation("ask", (), codec.encode(True)))
         assert output(await it.end(parent.id)) is True
 
 
@@ -525,10 +533,12 @@ async def test_what_was_decided_in_sub_workflows_of_a_loop_is_so_in_forks_of_for
         ask = {"language": 2, "nodes": [node("boss", "approval", timeout="1ms")]}
         await it.register("ask", ask)
         view = await it.end((await it.start(payload)).id)
-        same = await it.end((await it.engine.operate(view.id, Fork("a" * 26, "paid"))).id)
+        same = await it.end((await it.engine.operate(view.id, ForkOperation("a" * 26, "paid"))).id)
         assert output(same) == 5
         with pytest.raises(Conflict, check=transcribed("each")):
-            await it.engine.operate(same.id, Fork("b" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
+            await it.engine.operate(
+                same.id, ForkOperation("b" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+            )
 
 
 async def test_whether_a_sub_workflow_in_a_long_loop_was_decided_is_not_known_and_taken_as_yes() -> None:
@@ -549,7 +559,9 @@ async def test_whether_a_sub_workflow_in_a_long_loop_was_decided_is_not_known_an
         view = await it.end((await it.start(payload)).id)
         assert output(view) == 5
         with pytest.raises(Conflict, check=transcribed("each")):
-            await it.engine.operate(view.id, Fork("a" * 26, "paid", inputs=codec.encode({"amount": 9.0})))
+            await it.engine.operate(
+                view.id, ForkOperation("a" * 26, "paid", inputs=codec.encode({"amount": 9.0}))
+            )
 
 
 async def test_a_dead_letter_gives_no_decision_to_who_may_not_make_one() -> None:
@@ -571,9 +583,9 @@ async def test_a_dead_letter_gives_no_decision_to_who_may_not_make_one() -> None
         letters = it.engine.replica.state.deadletters.letters
         await until(lambda: letters)
         with acting_as(EVE), refused("not_an_approver"):
-            await change_one(engine_of(it.engine).ask, "dl-1", "redrive", forged)
+            await change_one(engine_of(it.engine).call_leader, "dl-1", "redrive", forged)
         with acting_as(ROOT):
-            await change_one(engine_of(it.engine).ask, "dl-1", "redrive", forged)
+            await change_one(engine_of(it.engine).call_leader, "dl-1", "redrive", forged)
         await until(lambda: len(it.workers.seen) >= 4)
         given = codec.decode(it.workers.seen[-1].inputs[0])
         assert given == {"approved": True, "by": "local:root", "claimed_by": "ann"}

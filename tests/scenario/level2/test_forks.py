@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.operations import Fork
+from node.coordinator.operations import ForkOperation
 from node.errors import Conflict
+from node.language import codec
 from tests.level2_rig import level2, output
 from tests.scenario.level2.test_running import edges, node
 from tests.transcripts import transcribed
-from workflow import codec
 
 FORK = "f" * 26
 UNRECORDED = 14  # the last feature level at which a fork has nothing but the record of its origin
@@ -48,7 +48,7 @@ async def test_a_fork_from_where_it_failed_has_the_variables_and_the_counter() -
             (await it.start(row(TEN, sets("keep", "rate"), counts("one"), DIVIDE, counts("two"), use))).id
         )
         assert failed.status == "failed"
-        await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK)) == [10, 2]
 
 
@@ -65,8 +65,8 @@ async def test_a_fork_that_would_lack_shared_state_is_told_where_to_begin(writer
     async with level2(level=UNRECORDED) as it:
         done = await it.end((await it.start(row(TEN, writer, reader))).id)
         with pytest.raises(Conflict, check=transcribed("last", name, "first")):
-            await it.engine.operate(done.id, Fork(FORK, "last"))
-        await it.engine.operate(done.id, Fork(FORK, "first"))
+            await it.engine.operate(done.id, ForkOperation(FORK, "last"))
+        await it.engine.operate(done.id, ForkOperation(FORK, "first"))
         assert output(await it.end(FORK)) == output(done)
 
 
@@ -74,7 +74,7 @@ async def test_what_was_counted_behind_the_step_is_not_taken_along() -> None:
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(row(TEN, counts("one"), counts("two"), DIVIDE))).id)
         with pytest.raises(Conflict, check=transcribed()):
-            await it.engine.operate(failed.id, Fork(FORK, "two", inputs=BY_TWO))
+            await it.engine.operate(failed.id, ForkOperation(FORK, "two", inputs=BY_TWO))
 
 
 @pytest.mark.parametrize("name", ["rate", "other"])
@@ -85,7 +85,7 @@ async def test_a_fork_that_sets_what_it_reads_needs_no_earlier_state(name: str) 
         done = await it.end(
             (await it.start(row(TEN, sets("keep", "rate"), five, sets("again", name), use))).id
         )
-        await it.engine.operate(done.id, Fork(FORK, "five"))
+        await it.engine.operate(done.id, ForkOperation(FORK, "five"))
         assert output(await it.end(FORK)) == 5
 
 
@@ -95,8 +95,8 @@ async def test_other_inputs_are_not_hidden_by_those_in_the_state() -> None:
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(row(TEN, sets("keep", "rate"), DIVIDE, use))).id)
         with pytest.raises(Conflict, check=transcribed("keep")):
-            await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
-        await it.engine.operate(failed.id, Fork(FORK, "keep", inputs=BY_TWO))
+            await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
+        await it.engine.operate(failed.id, ForkOperation(FORK, "keep", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 20
 
 
@@ -115,10 +115,10 @@ async def test_a_variable_that_only_one_branch_sets_anew_is_taken_along() -> Non
     flow = branching("big.true>five", "again>use", "big.false>use")
     async with level2(level=UNRECORDED) as it:
         failed = await it.end((await it.start(flow)).id)
-        await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK)) == 10
         with pytest.raises(Conflict, check=transcribed("keep")):
-            await it.engine.operate(FORK, Fork("g" * 26, "big"))
+            await it.engine.operate(FORK, ForkOperation("g" * 26, "big"))
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ async def test_a_variable_that_only_one_branch_sets_anew_is_taken_along() -> Non
 async def test_a_variable_that_is_set_anew_whenever_it_is_read_is_not_missed(ways) -> None:
     async with level2() as it:
         done = await it.run(branching(*ways), {"by": 2})
-        await it.engine.operate(done.id, Fork(FORK, "big"))
+        await it.engine.operate(done.id, ForkOperation(FORK, "big"))
         assert output(await it.end(FORK)) == 5
 
 
@@ -137,7 +137,7 @@ async def test_a_variable_that_is_set_anew_whenever_it_is_read_is_not_missed(way
 async def test_a_counter_that_begins_anew_needs_no_earlier_state(data, value) -> None:
     async with level2() as it:
         done = await it.run(row(TEN, counts("one"), node("anew", "counter", **data)))
-        await it.engine.operate(done.id, Fork(FORK, "anew"))
+        await it.engine.operate(done.id, ForkOperation(FORK, "anew"))
         assert output(await it.end(FORK))["value"] == value
 
 
@@ -150,7 +150,7 @@ async def test_a_constant_does_not_take_the_place_of_a_context_variable() -> Non
         done = await it.run(row(one, other, node("use", "expression", expression="context.n")))
         assert output(done) == "variable"
         with pytest.raises(Conflict, check=transcribed("variable")):
-            await it.engine.operate(done.id, Fork(FORK, "constant"))
+            await it.engine.operate(done.id, ForkOperation(FORK, "constant"))
 
 
 async def test_what_a_task_has_counted_before_it_failed_is_counted_once() -> None:
@@ -159,5 +159,5 @@ async def test_what_a_task_has_counted_before_it_failed_is_counted_once() -> Non
     flow["nodes"][2:4] = [counts("one"), divide]  # in one task
     async with level2() as it:
         failed = await it.run(flow)
-        await it.engine.operate(failed.id, Fork(FORK, "divide", inputs=BY_TWO))
+        await it.engine.operate(failed.id, ForkOperation(FORK, "divide", inputs=BY_TWO))
         assert output(await it.end(FORK))["value"] == 2

@@ -7,23 +7,23 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.asking import question_object
-from node.api.questions import GetQuestion, Signal, SignalTo
+from node.api.shared.approvals import approval_object as question_object
+from node.api.shared.queries import GetApproval, SendSignal, SendSignalToStep
 from node.caller import Caller, acting_as
-from node.coordinator.operations import Fork, Skip, Terminate
-from node.coordinator.run.asking import closed_max
+from node.coordinator.operations import ForkOperation, SkipOperation, TerminateOperation
+from node.coordinator.run.approvals.approval_requests import closed_max
 from node.coordinator.state.invariants import check_invariants
 from node.errors import Conflict, NotFound, RequestInvalid
-from node.features.decisions.approvals import approvals_for
-from node.features.decisions.render import approval_object
+from node.features.approvals.change_requests.pending_approvals import pending_approvals_for
+from node.features.approvals.change_requests.render import approval_object
+from node.language import codec
+from node.language.values import from_json
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.level2.test_running import edges, node
 from tests.scenario.level2.test_several_deciders import LINK, NAME, NO, asks, waiting
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow import codec
-from workflow.values import from_json
 
 FINANCE = Caller("jwt:fay", "default", "operator", "jwt", groups=("finance",))
 FORM = {
@@ -38,18 +38,20 @@ async def question(
 ) -> dict[str, Any]:
     check_invariants(it.engine.state)
     with acting_as(who):
-        return question_object(await GetQuestion(id, step, path).answer(it.engine))
+        return question_object(await GetApproval(id, step, path).execute(it.engine))
 
 
 async def listed(it: Level2, who: Caller) -> list[dict[str, Any]]:
     with acting_as(who):
-        return [approval_object(view) for view in await approvals_for(it.engine, who, 200)]
+        return [approval_object(view) for view in await pending_approvals_for(it.engine, who, 200)]
 
 
 async def answer(it: Level2, id: str, said: Any, who: Caller, path: tuple[int, ...] = ()) -> None:
     with acting_as(who):
-        signal = SignalTo(id, NAME, codec.encode(from_json(said)), f"{who.subject} {path}", "boss", path)
-        await signal.answer(it.engine, False)
+        signal = SendSignalToStep(
+            id, NAME, codec.encode(from_json(said)), f"{who.subject} {path}", "boss", path
+        )
+        await signal.execute(it.engine, False)
 
 
 async def wrong(it: Level2, id: str, said: Any, who: Caller = ANN) -> dict[str, str]:
@@ -179,7 +181,7 @@ async def test_a_question_can_be_read_after_its_execution_was_ended(how: str) ->
     async with level2() as it:
         id = await waiting(it, asks(title="Well?", needed=2))
         await send(it, id, NAME, YES, BOB)
-        await (it.engine.cancel(id) if how == "cancel" else it.engine.operate(id, Terminate("", "")))
+        await (it.engine.cancel(id) if how == "cancel" else it.engine.operate(id, TerminateOperation("", "")))
         await it.end(id)
         seen = await question(it, id)
         assert (seen["status"], seen["title"], len(seen["decisions"])) == ("ended", "Well?", 1)
@@ -273,13 +275,13 @@ async def test_a_value_in_the_place_of_the_result_is_checked_as_an_answer() -> N
         with acting_as(ANN):
             for bad in (None, NO, {"timed_out": True, "limit": "all"}):
                 with pytest.raises(RequestInvalid, check=transcribed()):
-                    await it.engine.operate(id, Skip("boss", (), codec.encode(bad), "", ""))
-            await it.engine.operate(id, Skip("boss", (), codec.encode(YES), "", ""))
+                    await it.engine.operate(id, SkipOperation("boss", (), codec.encode(bad), "", ""))
+            await it.engine.operate(id, SkipOperation("boss", (), codec.encode(YES), "", ""))
             result = results(await it.end(id))["boss"]
             assert (result["limit"], result["path"], result["by"]) == (100, "approved", ANN.subject)
 
-            def fork(value: Any) -> Fork:
-                return Fork("f" * 26, "end", None, {"boss": codec.encode(from_json(value))}, "", "")
+            def fork(value: Any) -> ForkOperation:
+                return ForkOperation("f" * 26, "end", None, {"boss": codec.encode(from_json(value))}, "", "")
 
             with pytest.raises(RequestInvalid, check=transcribed("limit", "number")):
                 await it.engine.operate(id, fork({**result, "limit": "all"}))
@@ -303,6 +305,6 @@ async def test_a_cluster_with_earlier_members_refuses_questions(data: dict[str, 
 
 
 def test_a_leader_that_knows_no_items_does_not_take_the_answer_to_one_for_any_signal() -> None:
-    sent = msgspec.msgpack.encode(SignalTo("e", NAME, codec.encode(YES), "key", "boss", (2,)))
+    sent = msgspec.msgpack.encode(SendSignalToStep("e", NAME, codec.encode(YES), "key", "boss", (2,)))
     with pytest.raises(msgspec.ValidationError):
-        msgspec.msgpack.decode(sent, type=Signal)
+        msgspec.msgpack.decode(sent, type=SendSignal)

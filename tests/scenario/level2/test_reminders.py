@@ -7,15 +7,17 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.operations import Pause, Resume
+from node.coordinator.operations import PauseOperation, ResumeOperation
 from node.coordinator.run import commands as c
-from node.coordinator.run.asking import reminders_max, talk_max
-from node.coordinator.run.decisions import awaited_now, place_of
-from node.coordinator.state.asked import ASKED_BACK, HANDED_ON, REPLIED
-from node.coordinator.state.journal import expand
+from node.coordinator.run.approvals.approval_requests import reminders_max, talk_max
+from node.coordinator.run.approvals.decisions import awaited_now, waiting_attempt_key
+from node.coordinator.state.executions.approval_request import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
 from node.errors import Conflict, RequestInvalid
-from node.features.asking.questions import Say
+from node.features.approvals.conversations.queries import PostApprovalMessageMutation
+from node.language import codec
+from node.language.steps.base import StepFailed, StepType
 from tests.level2_rig import Level2, level2, output
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, YES, send, waits
 from tests.scenario.level2.test_questions import FINANCE, answer, listed, question
@@ -23,8 +25,6 @@ from tests.scenario.level2.test_running import edges, node
 from tests.scenario.level2.test_several_deciders import NAME, SUE, asks, waiting
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow import codec
-from workflow.steps.base import StepFailed, StepType
 
 HOUR = 3600.0
 
@@ -55,7 +55,7 @@ async def later(it: Level2, id: str, seconds: float) -> None:
     """So much time passes at once, and all runs that can."""
     clock = it.engine.cluster_clock
     clock.not_before(clock.now() + seconds + 0.02)
-    it.engine.leader.alarms.look_again()
+    it.engine.leader.timers.recheck()
     await it.engine.propose(c.DropDefinitions([]))  # behind the timers that have rung
     x = it.engine.state.executions.get(id)
     await until(lambda: x is None or not x.active)
@@ -65,9 +65,9 @@ async def say(
     it: Level2, id: str, who: Caller, kind: str, text: str = "", to: str = "", key: str = ""
 ) -> None:
     with acting_as(who):
-        await Say(id, "boss", (), kind, to, codec.encode(text) if text else None, key).answer(
-            it.engine, False
-        )
+        await PostApprovalMessageMutation(
+            id, "boss", (), kind, to, codec.encode(text) if text else None, key
+        ).execute(it.engine, False)
     await later(it, id, 0)
 
 
@@ -93,7 +93,7 @@ async def test_the_steps_behind_remind_run_each_time_until_somebody_answers() ->
         await send(it, id, NAME, YES, ANN)
         assert output(await it.end(id))["approved"] is True
         assert (await events(it, id)).count(("question_reminded", "boss")) == 2
-        assert len(it.engine.leader.alarms) == 0
+        assert len(it.engine.leader.timers) == 0
 
 
 async def test_a_reminder_that_fails_does_not_end_the_question() -> None:
@@ -115,16 +115,16 @@ async def test_an_answer_stops_a_reminder_that_is_under_way() -> None:
         assert it.engine.state.executions[id].parked == 2
         await send(it, id, NAME, YES, ANN)
         assert (await it.end(id)).status == "completed"
-        assert len(it.engine.leader.alarms) == 0
+        assert len(it.engine.leader.timers) == 0
 
 
 async def test_nobody_is_reminded_when_the_time_is_over_or_while_it_is_paused() -> None:
     mail = Mail()
     async with level2(step_types=mail.types) as it:
         id = await waiting(it, reminds(remind="24h", timeout="72h"))
-        await it.engine.operate(id, Pause("", ""))
+        await it.engine.operate(id, PauseOperation("", ""))
         await later(it, id, 24 * HOUR)
-        await it.engine.operate(id, Resume("", ""))
+        await it.engine.operate(id, ResumeOperation("", ""))
         for _ in range(2):
             await later(it, id, 24 * HOUR)
         assert output(await it.end(id))["path"] == "timeout"
@@ -221,11 +221,11 @@ async def test_a_question_is_handed_on_by_who_may_answer_it() -> None:
     async with level2(step_types=mail.types) as it:
         id = await waiting(it, reminds(approvers=["ann"]))
         with pytest.raises(RequestInvalid, check=transcribed("ann")):
-            await say(it, id, BOB, HANDED_ON, to="eve")
+            await say(it, id, BOB, DELEGATED, to="eve")
         with pytest.raises(RequestInvalid, check=transcribed()):
-            await say(it, id, ANN, HANDED_ON, to="ann")
+            await say(it, id, ANN, DELEGATED, to="ann")
         for _ in range(2):
-            await say(it, id, ANN, HANDED_ON, "yours", "eve", key="once")
+            await say(it, id, ANN, DELEGATED, "yours", "eve", key="once")
         assert [(one["kind"], one["by"], one["to"], one["text"]) for one in mail.sent] == [
             ("handed_on", ANN.subject, ["eve"], "yours")
         ]
@@ -234,7 +234,7 @@ async def test_a_question_is_handed_on_by_who_may_answer_it() -> None:
         await send(it, id, NAME, YES, EVE)
         await it.end(id)
         with pytest.raises(Conflict, check=transcribed()):
-            await say(it, id, ANN, HANDED_ON, to="eve")
+            await say(it, id, ANN, DELEGATED, to="eve")
 
 
 async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> None:
@@ -243,14 +243,14 @@ async def test_where_several_decide_handing_on_gives_nobody_a_second_vote() -> N
         id = await waiting(it, payload, by=Caller("jwt:sue", "default", "operator", "jwt"))
         await send(it, id, NAME, YES, BOB)
         with pytest.raises(Conflict, check=transcribed()):
-            await say(it, id, BOB, HANDED_ON, to="eve")
+            await say(it, id, BOB, DELEGATED, to="eve")
         for to in ("group:all", "sue", "bob@example.org", "ann"):
             with pytest.raises(RequestInvalid, check=transcribed()):
-                await say(it, id, FINANCE, HANDED_ON, to=to)
-        await say(it, id, ANN, HANDED_ON, to="eve")
+                await say(it, id, FINANCE, DELEGATED, to=to)
+        await say(it, id, ANN, DELEGATED, to="eve")
         with pytest.raises(RequestInvalid, check=transcribed()):
-            await say(it, id, FINANCE, HANDED_ON, to="eve")
-        await say(it, id, EVE, HANDED_ON, to="ann")
+            await say(it, id, FINANCE, DELEGATED, to="eve")
+        await say(it, id, EVE, DELEGATED, to="ann")
         assert [(await question(it, id, who))["may_answer"] for who in (ANN, EVE)] == [True, False]
         await send(it, id, NAME, YES, ANN)
         assert [one["by"] for one in output(await it.end(id))["decisions"]] == [BOB.subject, ANN.subject]
@@ -260,10 +260,10 @@ async def has_no_vote(it: Level2, id: str, who: Caller, *values: str) -> None:
     """Nor does that count which the leader has judged a moment before."""
     assert (await question(it, id, who))["why_not"] == transcribed(*values)
     x = it.engine.state.executions[id]
-    place, by = place_of(x, x.attempts[0]), who.subject
+    place, by = waiting_attempt_key(x, x.attempts[0]), who.subject
     for judged_before in (
         c.Signal(id, NAME, codec.encode({**YES, "by": by}), None, by, place),
-        c.Say(id, "boss", place, HANDED_ON, by, "joe", None, ""),
+        c.PostApprovalMessage(id, "boss", place, DELEGATED, by, "joe", None, ""),
     ):
         with pytest.raises(Conflict):
             await it.engine.propose(judged_before)
@@ -273,7 +273,7 @@ async def has_no_vote(it: Level2, id: str, who: Caller, *values: str) -> None:
 async def test_a_vote_that_was_handed_on_is_of_whoever_answers_first(first: Caller, second: Caller) -> None:
     async with level2() as it:
         id = await waiting(it, asks(approvers=["ann", "group:finance"], needed=2))
-        await say(it, id, ANN, HANDED_ON, to="eve")
+        await say(it, id, ANN, DELEGATED, to="eve")
         await send(it, id, NAME, YES, first)
         await has_no_vote(it, id, second, first.subject)
         await send(it, id, NAME, YES, FINANCE)
@@ -287,15 +287,17 @@ async def test_a_vote_that_is_handed_on_anew_is_taken_from_all_who_had_it_since(
     async with level2() as it:
         id = await waiting(it, asks(approvers=["ann", "group:finance"], needed=3))
         for who, to in ((ANN, "eev"), (ANN, "eve"), (EVE, "sue"), (ANN, "bob@example.org")):
-            await say(it, id, who, HANDED_ON, to=to)
+            await say(it, id, who, DELEGATED, to=to)
         await has_no_vote(it, id, EVE)
         x = it.engine.state.executions[id]
-        to_one_who_has = c.Say(id, "boss", place_of(x, x.attempts[0]), HANDED_ON, "jwt:fay", "ann", None, "")
+        to_one_who_has = c.PostApprovalMessage(
+            id, "boss", waiting_attempt_key(x, x.attempts[0]), DELEGATED, "jwt:fay", "ann", None, ""
+        )
         with pytest.raises(Conflict, check=transcribed()):
             await it.engine.propose(to_one_who_has)
         await send(it, id, NAME, YES, BOB)
         await has_no_vote(it, id, ANN)
-        await say(it, id, FINANCE, HANDED_ON, to="eve")
+        await say(it, id, FINANCE, DELEGATED, to="eve")
         await send(it, id, NAME, YES, EVE)
         assert [one["by"] for one in (await question(it, id))["decisions"]] == [BOB.subject, EVE.subject]
 
@@ -306,7 +308,7 @@ async def test_whoever_started_it_is_asked_back_and_replies() -> None:
         id = await waiting(it, reminds(approvers=["ann"]), by=SUE)
         with pytest.raises(Conflict, check=transcribed("boss")):
             await say(it, id, SUE, REPLIED, "well")
-        await say(it, id, ANN, ASKED_BACK, "Which order?")
+        await say(it, id, ANN, CLARIFICATION_REQUESTED, "Which order?")
         assert [(one["may_answer"], one["may_reply"]) for one in await listed(it, SUE)] == [(False, True)]
         with pytest.raises(RequestInvalid, check=transcribed()):
             await say(it, id, EVE, REPLIED, "mine")
@@ -318,9 +320,9 @@ async def test_whoever_started_it_is_asked_back_and_replies() -> None:
         assert {("question_asked_back", "boss"), ("question_replied", "boss")} <= set(await events(it, id))
 
         for _ in range(talk_max - 2):
-            await say(it, id, ANN, ASKED_BACK, "And?")
+            await say(it, id, ANN, CLARIFICATION_REQUESTED, "And?")
         with pytest.raises(Conflict, check=transcribed()):
-            await say(it, id, ANN, ASKED_BACK, "And?")
+            await say(it, id, ANN, CLARIFICATION_REQUESTED, "And?")
         await say(it, id, SUE, REPLIED, "Nothing else")
         await send(it, id, NAME, YES, ANN)
         assert (await it.end(id)).status == "completed"
@@ -330,4 +332,4 @@ async def test_nobody_is_asked_back_where_nobody_has_started_it() -> None:
     async with level2() as it:
         id = await waiting(it, asks())
         with pytest.raises(Conflict, check=transcribed()):
-            await say(it, id, ANN, ASKED_BACK, "Why?")
+            await say(it, id, ANN, CLARIFICATION_REQUESTED, "Why?")

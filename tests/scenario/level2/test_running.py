@@ -9,18 +9,18 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.operations import Retry
+from node.coordinator.operations import RetryOperation
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import LEVEL
-from node.features.dead_letters.questions import ListLetters
-from node.features.dead_letters.views import LetterFilter
+from node.features.dead_letters.queries import ListDeadLetters
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language import codec
+from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse
 from tests.forward_rig import engine_of
 from tests.level2_rig import level2, output, results
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import raise_level
 from tests.waiting import until
-from workflow import codec
-from workflow.steps.base import HttpFailed, HttpRequest, HttpResponse
 
 
 def node(step_id: str, kind: str, **data: Any) -> dict[str, Any]:
@@ -297,7 +297,7 @@ async def test_a_dead_letter_names_its_item():
         await node_.start(payload)
 
         async def dead_letters():
-            return (await engine_of(node_.engine).ask(ListLetters(LetterFilter()))).items
+            return (await engine_of(node_.engine).call_leader(ListDeadLetters(DeadLetterFilter()))).items
 
         letters = await until(dead_letters, every_s=0)
     assert (letters[0].error.place, letters[0].error.item) == ("share[1]", "138")
@@ -344,7 +344,7 @@ async def test_a_retry_goes_on_at_the_items_that_are_missing():
         assert (view.status, view.error and view.error.place) == ("failed", "order[3]")
         before = [order for order in shop.asked if order != "3"]
         shop.refused.clear()
-        await node_.engine.operate(view.id, Retry(by="ann"))
+        await node_.engine.operate(view.id, RetryOperation(by="ann"))
         view = await node_.end(view.id)
         check_invariants(node_.engine.replica.state)
         steps = (await node_.engine.get(view.id, steps=True)).steps or []
@@ -363,7 +363,7 @@ async def test_a_loop_that_failed_before_an_upgrade_goes_on_after_it():
         assert view.status == "failed"
         shop.refused.clear()
         await raise_level(node_.engine, LEVEL)
-        await node_.engine.operate(view.id, Retry(by="ann"))
+        await node_.engine.operate(view.id, RetryOperation(by="ann"))
         view = await node_.end(view.id)
     assert (view.status, output(view)) == ("completed", [0, 1, 2, 3, 4, 5])
     assert [shop.asked.count(order) for order in "012"] == [1] * 3
@@ -376,7 +376,7 @@ async def test_a_loop_that_computes_other_items_continues_with_its_original_ones
         assert view.status == "failed"
         shop.refused.clear()
         sent, shop.asked = shop.asked, []
-        await node_.engine.operate(view.id, Retry(by="ann"))
+        await node_.engine.operate(view.id, RetryOperation(by="ann"))
         assert (await node_.end(view.id)).status == "completed"
     assert sorted(sent + shop.asked) == sorted(["1", "3", "3", max(sent + shop.asked, key=len)])
 

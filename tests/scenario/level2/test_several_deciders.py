@@ -8,20 +8,20 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.operations import Fork, Retry, Skip
+from node.coordinator.operations import ForkOperation, RetryOperation, SkipOperation
+from node.coordinator.state.auth.rbac import TemporaryGrant
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.rights import Grant
 from node.errors import Conflict, Overloaded, RequestInvalid, Unavailable
-from node.features.links.questions import FindLinked
-from node.features.rules.state import PutGrant
+from node.features.access.policies.state import PutGrant
+from node.features.approvals.signed_links.queries import GetSignalLinkTarget
+from node.language import codec
+from node.language.steps.base import StepFailed, StepType
 from tests.level2_rig import Level2, level2, output, results
 from tests.scenario.level2.test_decisions import ANN, BOB, EVE, ROOT, YES, refused, send, waits
 from tests.scenario.level2.test_running import edges, node
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import settle
 from tests.waiting import until
-from workflow import codec
-from workflow.steps.base import StepFailed, StepType
 
 NO = {"approved": False}
 NAME = "approval:boss"
@@ -111,11 +111,11 @@ async def test_nobody_alone_gives_a_value_in_the_place_of_what_several_decide(wh
         )
         parent = await it.start({"nodes": [node("sub", "sub_workflow", workflow_id="child")]})
         await until(lambda: len(it.engine.state.executions) == 3)
-        fork = Fork(id="00" + "f" * 24, step="end", results={"boss": yes})
+        fork = ForkOperation(id="00" + "f" * 24, step="end", results={"boss": yes})
         for execution, operation in (
-            (id, Skip("boss", (), yes)),
+            (id, SkipOperation("boss", (), yes)),
             (id, fork),
-            (parent.id, Skip("sub", (), yes)),
+            (parent.id, SkipOperation("sub", (), yes)),
         ):
             with acting_as(who), pytest.raises(RequestInvalid, check=transcribed("2", "boss")):
                 await it.engine.operate(execution, operation)
@@ -123,7 +123,7 @@ async def test_nobody_alone_gives_a_value_in_the_place_of_what_several_decide(wh
 
 
 async def test_who_has_started_an_execution_skips_no_approval_that_keeps_them_out() -> None:
-    skip = Skip("boss", (), codec.encode({**YES, "path": "approved"}))
+    skip = SkipOperation("boss", (), codec.encode({**YES, "path": "approved"}))
     async with level2() as it:
         id = await waiting(it, {"nodes": [node("boss", "approval", not_starter=True)]}, by=SUE)
         with acting_as(SUE), pytest.raises(RequestInvalid, check=transcribed("jwt:sue")):
@@ -238,7 +238,7 @@ async def test_who_may_make_tokens_is_decided_about_from_outside_the_cluster() -
         await send(it, id, NAME, YES, BOB)
         assert output(await it.end(id))["by"] == BOB.subject
         with acting_as(ROOT):
-            fork = await it.engine.operate(id, Fork("f" * 26, "boss"))
+            fork = await it.engine.operate(id, ForkOperation("f" * 26, "boss"))
         await until(lambda: waits(it, fork.id) == [NAME])
         with refused("not_an_approver", transcribed()):
             await send(it, fork.id, NAME, YES, ANN)
@@ -250,7 +250,7 @@ async def test_who_may_make_tokens_is_decided_about_from_outside_the_cluster() -
 async def test_an_admin_for_an_hour_may_make_tokens_too() -> None:
     async with level2() as it:
         until_s = it.engine.cluster_clock.now() + 3600.0
-        grant = Grant("ann", "admin", until_s, "", 0.0, "local:root")
+        grant = TemporaryGrant("ann", "admin", until_s, "", 0.0, "local:root")
         await it.engine.propose(PutGrant("default", "g1", grant))
         id = await waiting(it, asks(not_starter=True), by=ANN)
         with refused("not_an_approver", transcribed()):
@@ -278,7 +278,7 @@ async def test_who_forked_it_or_started_what_it_is_a_part_of_does_not_decide() -
         await send(it, child, NAME, YES, EVE)
         assert (await it.end(parent.id)).status == "completed"
         with acting_as(EVE):
-            fork = await it.engine.operate(child, Fork("f" * 26, "boss"))
+            fork = await it.engine.operate(child, ForkOperation("f" * 26, "boss"))
         await until(lambda: waits(it, fork.id) == [NAME])
         for who in (ANN, EVE):
             with refused("not_an_approver", transcribed()):
@@ -313,7 +313,7 @@ async def test_a_decision_that_came_early_is_checked_again_when_it_is_used() -> 
         await send(it, id, "break", None, EVE)
         assert (await it.end(id)).status == "failed"
         with acting_as(EVE):
-            await it.engine.operate(id, Retry())
+            await it.engine.operate(id, RetryOperation())
         await until(lambda: waits(it, id) == ["go"])
         await send(it, id, "go", None, EVE)
         await until(lambda: waits(it, id) == [NAME])
@@ -330,7 +330,7 @@ async def test_a_link_decides_nothing_there_and_says_so() -> None:
                 id = await waiting(it, asks(first=is_early, **data), "go" if is_early else NAME)
                 with refused("not_an_approver", transcribed()):
                     await send(it, id, NAME, YES, LINK)
-                assert (await FindLinked(id, NAME).answer(it.engine)).takes == "login"
+                assert (await GetSignalLinkTarget(id, NAME).execute(it.engine)).takes == "login"
         id = await waiting(it, asks(needed=1, not_starter=False))
         await send(it, id, NAME, YES, LINK)
         assert output(await it.end(id))["by"] == "link"

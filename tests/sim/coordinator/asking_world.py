@@ -16,22 +16,22 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.api.questions import Signal
+from node.api.shared.queries import SendSignal
 from node.coordinator.compiler import language_compiler
-from node.coordinator.definitions import Compiled
+from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import ExecutionView
-from node.coordinator.state.asked import ESCALATED, REMINDED, Asked
+from node.coordinator.state.executions.approval_request import ESCALATED, REMINDED, ApprovalRequest
 from node.coordinator.state.state import Execution
 from node.errors import Conflict
+from node.language import codec
+from node.language.loading.loader import load
+from node.language.messages import SegmentResult, Task
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import Services, StepType
+from node.language.steps.registry import LEVEL1
 from tests.sim.coordinator.cluster_world import CALM_S, ClusterWorld
 from tests.sim.coordinator.workflows import ONE, Workflows, right_wall
-from workflow import codec
-from workflow.execute import run_segment
-from workflow.messages import SegmentResult, Task
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import Services, StepType
-from workflow.steps.registry import LEVEL1
 
 REMIND_S: Final = 1.0
 ESCALATE_S: Final = 3.5
@@ -71,7 +71,7 @@ class Questions(Workflows):
         notice = inputs[0]["kind"], int(inputs[0]["count"])
         self.sent.setdefault(state.execution_id, {}).setdefault(notice, set()).add(state.idempotency_key)
 
-    def compile(self, raw: bytes, packages: object = None) -> Compiled:
+    def compile(self, raw: bytes, packages: object = None) -> CompiledDefinition:
         return self._compile(asking(ATTEMPTS[raw.decode()]) if raw[:1] != b"{" else raw)
 
     def behave(self, task: Task) -> SegmentResult:
@@ -118,7 +118,7 @@ class AskingWorld(ClusterWorld):
         leader = self.leader()
         return leader.coordinator.replica.state.executions.get(id) if leader and leader.coordinator else None
 
-    def _asked(self, id: str) -> Asked | None:
+    def _asked(self, id: str) -> ApprovalRequest | None:
         x = self._execution(id)
         return x.attempts[0].asked if x is not None and 0 in x.attempts else None
 
@@ -135,13 +135,14 @@ class AskingWorld(ClusterWorld):
         await self._until(lambda: id in self.checks.finished or has_gone_on(), 60.0, f"{id} reminds")
         if id not in self.checks.finished and (asked := self._asked(id)):
             self._judge_talk(id, asked, is_retried=ATTEMPTS[plan] > 1)
-        answer = Signal(id, "approval:boss", codec.encode({"approved": True}), key="yes")
+        answer = SendSignal(id, "approval:boss", codec.encode({"approved": True}), key="yes")
         while not isinstance(
-            await self.ask(self.anybody(), lambda engine: engine.ask(answer), 20.0), ExecutionView | Conflict
+            await self.ask(self.anybody(), lambda engine: engine.call_leader(answer), 20.0),
+            ExecutionView | Conflict,
         ):
             await asyncio.sleep(0.1)
 
-    def _judge_talk(self, id: str, asked: Asked, *, is_retried: bool) -> None:
+    def _judge_talk(self, id: str, asked: ApprovalRequest, *, is_retried: bool) -> None:
         reminded = [talk.at for talk in asked.talk if talk.kind == REMINDED]
         escalated = [talk.at for talk in asked.talk if talk.kind == ESCALATED]
         assert len(escalated) == 1, f"{id}: its deputies came in {len(escalated)} times"

@@ -18,19 +18,19 @@ import hashlib
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
-from node.api.questions import GetHistory
+from node.api.shared.queries import GetHistory
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Accepted, Effects
+from node.coordinator.state.effects import Effects, StartAccepted
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import executions_without_next_step
+from node.language.messages import SegmentResult
 from node.worker.messages import TaskFrame, TaskKey
 from tests.sim.coordinator.processes import Process
 from tests.sim.coordinator.recording_checks import Recordings
 from tests.sim.coordinator.workflows import right_wall
 from tests.unit.coordinator.plans import image
-from workflow.messages import SegmentResult
 
 if TYPE_CHECKING:
     from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode
@@ -126,7 +126,7 @@ class Checks:
                     stale += command.attempt < begun
             assert fx.dropped >= stale, "the report of an attempt was taken after a later attempt had begun"
         for answer in fx.answers:
-            if type(answer) is Accepted and not answer.deduplicated:
+            if type(answer) is StartAccepted and not answer.deduplicated:
                 self.begun.setdefault(answer.id, set()).add(mark)
         for ended in fx.finished:
             x = ended.execution

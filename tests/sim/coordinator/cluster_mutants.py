@@ -16,27 +16,27 @@ from unittest import mock
 import msgspec
 from msgspec.structs import replace
 
-from node.cluster.engine_server import EngineServer
-from node.cluster.voters_clocks import VotersClocks
+from node.cluster.membership.quorum_clock import QuorumClock
+from node.cluster.rpc.engine_server import EngineServer
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
-from node.coordinator.leader.dispatch import Dispatching
 from node.coordinator.leader.leader import Leader
-from node.coordinator.leader.remote import RemoteSettings, RemoteWorkers
-from node.coordinator.leader.reports import Reporting
-from node.coordinator.leader.takeover import TakeOver
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.leader.workers.remote_workers import RemoteSettings, RemoteWorkers
+from node.coordinator.leader.workers.reports import ReportHandler
+from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands import executions
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.effects import Ready
-from node.coordinator.state.program import Program
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Stage, scope_at, scopes_of
-from node.features.schedules.background import Timekeeper
-from node.features.schedules.deciding import Schedules
-from node.features.schedules.rows import PLACES, Claim, Places
-from node.features.schedules.state import Decide
+from node.features.triggers.background import ScheduleService
+from node.features.triggers.rows import SCHEDULE_PROGRESS, RunClaim, ScheduleProgressRows
+from node.features.triggers.run_lifecycle import ScheduleRows
+from node.features.triggers.state import AdvanceSchedule
 from node.worker.agent import WorkerAgent
-from node.worker.session import Outcomes, Report
+from node.worker.task_protocol import Outcomes, Report
 from tests.sim.coordinator import cluster_world
 from tests.sim.coordinator.scheduled_world import ScheduledWorld
 
@@ -101,7 +101,7 @@ def a_new_leader_does_not_wait_for_all() -> Patches:
 @mutant()
 def a_restarted_worker_proves_what_it_does_not_know() -> Patches:
     """Its report is taken as if it had been there all the time."""
-    real = TakeOver.reported
+    real = TakeOver.record_report
 
     def reported(self: TakeOver, worker_id: str, *, continuous: bool) -> None:
         real(self, worker_id, continuous=True)
@@ -143,7 +143,7 @@ def strangers_are_adopted_by_nobody() -> Patches:
 @mutant(first=15)
 def tasks_of_an_earlier_epoch_are_taken() -> Patches:
     """A worker runs what was sent before its report said that it does not have it."""
-    real = WorkerAgent._take
+    real = WorkerAgent._accept_tasks
 
     def take(self: WorkerAgent, message: Any) -> None:
         real(self, type(message)(message.term, self._epoch, message.tasks))
@@ -158,7 +158,7 @@ def tasks_of_a_deposed_leader_are_taken() -> Patches:
 
     def on_message(self: WorkerAgent, peer: str, message: Any) -> None:
         if hasattr(message, "tasks") and message.term != self.term:
-            self._take(type(message)(self.term, self._epoch, message.tasks))
+            self._accept_tasks(type(message)(self.term, self._epoch, message.tasks))
             return
         real(self, peer, message)
 
@@ -202,12 +202,12 @@ def a_member_gets_tasks_before_it_is_up() -> Patches:
 @mutant()
 def outcomes_are_taken_before_they_are_committed() -> Patches:
     """The worker forgets what a leader that is deposed never committed."""
-    real = RemoteWorkers._take_outcomes
+    real = RemoteWorkers._on_outcomes
 
     def take(self: RemoteWorkers, peer: str, message: Outcomes) -> None:
-        if not self._taken:
-            self._loop.call_soon(self._say_taken)
-        self._taken.setdefault(peer, []).append(message.number)
+        if not self._pending_acks:
+            self._loop.call_soon(self._acknowledge_outcomes)
+        self._pending_acks.setdefault(peer, []).append(message.number)
         real(self, peer, message)
 
     return [(RemoteWorkers, "_take_outcomes", take)]
@@ -221,7 +221,7 @@ def outcomes_are_sent_once() -> Patches:
     def send(self: WorkerAgent, number: int) -> None:
         real(self, number)
         if number in self._sent_at:
-            self._loop.call_soon(self._forget, [number])
+            self._loop.call_soon(self._drop_acknowledged, [number])
 
     return [(WorkerAgent, "_send_outcomes", send)]
 
@@ -262,7 +262,7 @@ def reports_are_not_fenced() -> Patches:
 @mutant()
 def a_silent_step_is_taken_as_cancelled() -> Patches:
     """The bug that this simulation found: who stopped a step for its silence is forgotten with the leader."""
-    return [(Reporting, "_wants", lambda self, key: False)]
+    return [(ReportHandler, "_wants", lambda self, key: False)]
 
 
 # ---- dispatch
@@ -271,22 +271,24 @@ def a_silent_step_is_taken_as_cancelled() -> Patches:
 @mutant()
 def writes_are_handed_out_before_their_grant() -> Patches:
     """Those above the window go to workers when the grant is asked for, not when it is committed."""
-    real = Dispatching._ask_for
+    real = Dispatcher._request_grants
 
-    def ask_for(self: Dispatching, grants: Any) -> None:
+    def ask_for(self: Dispatcher, grants: Any) -> None:
         real(self, grants)
         for key in grants:
-            worker = self._scheduler._asked.get(key)
+            worker = self._scheduler._awaiting_grant.get(key)
             x = self._replica.state.executions.get(key[0])
             scopes = [] if x is None else [scope for scope in scopes_of(x) if scope.path == key[2]]
             for scope in scopes:
                 attempt = scope.attempts.get(key[1])
                 if worker is not None and x is not None and attempt is not None and attempt.number == key[3]:
                     program = self._replica.state.definitions[x.plan].program
-                    frame = self.frame(Ready(x, scope, attempt, key[3], program), self._leader.cluster_time)
+                    frame = self.frame(
+                        ReadyAttempt(x, scope, attempt, key[3], program), self._leader.cluster_time
+                    )
                     worker.sink.submit([frame])
 
-    return [(Dispatching, "_ask_for", ask_for)]
+    return [(Dispatcher, "_ask_for", ask_for)]
 
 
 @mutant(first=15)
@@ -315,13 +317,13 @@ def writes_are_hedged() -> Patches:
 @mutant()
 def a_hedged_attempt_is_thought_to_have_another_worker_for_ever() -> Patches:
     """When it is lost, nothing follows: the other one is waited for, which has failed before."""
-    real = Reporting.lost
+    real = ReportHandler.handle_loss
 
-    def lost(self: Reporting, key: Any, ready: Any, *args: Any, **more: Any) -> None:
-        if key not in self._leader.hedging.out:
+    def lost(self: ReportHandler, key: Any, ready: Any, *args: Any, **more: Any) -> None:
+        if key not in self._leader.hedging.dispatched_at:
             real(self, key, ready, *args, **more)
 
-    return [(Reporting, "lost", lost)]
+    return [(ReportHandler, "lost", lost)]
 
 
 # ---- clients
@@ -417,7 +419,7 @@ def a_new_leader_takes_its_wall_clock_for_cluster_time() -> Patches:
 @mutant()
 def dates_go_by_the_leaders_own_clock() -> Patches:
     """Whatever the other voters' clocks show."""
-    return [(VotersClocks, "now", lambda self: self._clock.wall())]
+    return [(QuorumClock, "now", lambda self: self._clock.wall())]
 
 
 # ---- schedules
@@ -426,40 +428,40 @@ def dates_go_by_the_leaders_own_clock() -> Patches:
 @mutant(first=11, kind=ScheduledWorld)
 def starts_do_not_look_at_the_mark() -> Patches:
     """A due time that somebody else has decided starts again."""
-    real = Schedules.claim
+    real = ScheduleRows.claim
 
-    def claim(self: Schedules, t: Any, start: Any, starter: Any, full: str) -> Any:
-        place = PLACES.of(t.state).get((start.tenant, starter.name))
-        given = msgspec.msgpack.decode(start.claim, type=Claim)
+    def claim(self: ScheduleRows, t: Any, start: Any, starter: Any, full: str) -> Any:
+        place = SCHEDULE_PROGRESS.of(t.state).get((start.tenant, starter.name))
+        given = msgspec.msgpack.decode(start.claim, type=RunClaim)
         if place is not None and given.before is not None:
             given = replace(given, before=place.mark)
         return real(self, t, replace(start, claim=msgspec.msgpack.encode(given)), starter, full)
 
-    return [(Schedules, "claim", claim)]
+    return [(ScheduleRows, "claim", claim)]
 
 
 @mutant(first=16, kind=ScheduledWorld)
 def decisions_do_not_look_at_the_mark() -> Patches:
     """What has started, or was skipped, may be skipped or missed again."""
-    real = Decide.apply
+    real = AdvanceSchedule.apply
 
-    def apply(self: Decide, t: Any) -> None:
-        place = PLACES.of(t.state).get((self.tenant, self.name))
+    def apply(self: AdvanceSchedule, t: Any) -> None:
+        place = SCHEDULE_PROGRESS.of(t.state).get((self.tenant, self.name))
         real(replace(self, before=place.mark) if place is not None else self, t)
 
-    return [(Decide, "apply", apply)]
+    return [(AdvanceSchedule, "apply", apply)]
 
 
 @mutant(kind=ScheduledWorld)
 def a_new_leader_does_not_know_what_is_due() -> Patches:
     """It sets no alarm for what was to come when it took office."""
-    return [(Places, "timers", lambda self, now: ())]
+    return [(ScheduleProgressRows, "timers", lambda self, now: ())]
 
 
 @mutant(first=19, kind=ScheduledWorld)
 def a_start_that_is_refused_is_given_up() -> Patches:
     """Nobody tries again."""
-    return [(Timekeeper, "_try_again", lambda self, coordinator, key, error: None)]
+    return [(ScheduleService, "_try_again", lambda self, coordinator, key, error: None)]
 
 
 # ---- replicas

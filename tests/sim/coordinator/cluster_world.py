@@ -23,31 +23,32 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from node.api.questions import Signal
-from node.cluster import facts
-from node.cluster.engine_server import EngineServer
-from node.cluster.forward import ClusterEngine
+from node.api.shared.queries import SendSignal
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.replicas import ReplicaCalls
-from node.cluster.task_links import MeshTaskLinks
-from node.cluster.voters_clocks import VotersClocks
+from node.cluster.membership import facts
+from node.cluster.membership.quorum_clock import QuorumClock
+from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.forwarding import ClusterEngine
+from node.cluster.rpc.replica_calls import ReplicaCalls
+from node.cluster.rpc.task_transport import MeshTaskLinks
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import TERMINAL, ExecutionView, StartRequest
-from node.coordinator.leader.remote import RemoteSettings, RemoteWorkers
+from node.coordinator.leader.workers.remote_workers import RemoteSettings, RemoteWorkers
 from node.coordinator.settings import Settings
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.members import Member
 from node.coordinator.state.state import Stage, scopes_of
 from node.errors import Conflict, NotFound, RequestInvalid, ThaiyyalError
-from node.features import questions, schema
-from node.features.steering.questions import Cancel
-from node.links.calls import Calls
-from node.links.raft_transport import MeshTransport
-from node.links.settings import LinkClass
+from node.features import leader_request_types, schema
+from node.features.executions.control.queries import CancelExecution
+from node.language import codec
+from node.peers.raft_transport import MeshTransport
+from node.peers.rpc import PeerRpc
+from node.peers.settings import TrafficClass
 from node.worker.agent import AgentSettings, WorkerAgent
 from node.worker.messages import TaskFrame
-from node.worker.session import TaskPort, WorkerInfo, decode
+from node.worker.task_protocol import TaskPort, WorkerInfo, decode
 from raft import Raft
 from raft import Settings as RaftSettings
 from raft.effects import RoleChanged
@@ -61,7 +62,6 @@ from tests.sim.coordinator.sim_mesh import Link, SimMesh, SimNet
 from tests.sim.coordinator.sim_pool import SimPool
 from tests.sim.coordinator.workflows import Workflows, right_wall
 from tests.sim.raft.drivers import VirtualWorker
-from workflow import codec
 
 TRACE = 200
 _BEATS = (7, 22)  # tags of Heartbeat and HeartbeatTaken, behind the array's header
@@ -171,7 +171,7 @@ class SimNode:
         rng = random.Random(f"{world.seed}/{self.name}/{self.life}")
         watch = LeaderWatch()
         mesh = SimMesh(world.net, process, self.name)
-        calls = Calls(mesh)  # type: ignore[arg-type]
+        calls = PeerRpc(mesh)  # type: ignore[arg-type]
         calls._last_id = rng.getrandbits(40)
         coordinator: Coordinator | None = None
         if self.role == "voter":
@@ -192,12 +192,12 @@ class SimNode:
                 watch=watch,
                 voters=lambda: frozenset(world.voters),
             )
-            EngineServer(calls, coordinator, watch, node_id=self.name, questions=questions())
-            book = facts.FactsBook(self.clock.monotonic)
-            clocks = VotersClocks(self.name, self.clock, book, lambda: world.voters)
-            calls.serve(facts.METHOD, book.take)
+            EngineServer(calls, coordinator, watch, node_id=self.name, request_types=leader_request_types())
+            book = facts.NodeFactsRegistry(self.clock.monotonic)
+            clocks = QuorumClock(self.name, self.clock, book, lambda: world.voters)
+            calls.serve(facts.METHOD, book.handle_report)
             coordinator.set_wall(clocks.now)
-            watch.add_listener(lambda leader_id, term: clocks.begin())
+            watch.add_listener(lambda leader_id, term: clocks.reset())
         self.coordinator = coordinator
         self.engine = ClusterEngine(
             node_id=self.name, local=coordinator, calls=calls, watch=watch, rng=rng, wall=self.clock.wall
@@ -213,7 +213,7 @@ class SimNode:
                 term=lambda: self._log().status().term,
                 confirm=lambda: self._log().read_barrier(),
                 gather=lambda ready: self._log().call_at_heartbeat(ready),
-                stir=lambda: self._log().stir(),
+                stir=lambda: self._log().record_activity(),
                 rests=lambda: self._log().rests,
                 settings=RemoteSettings(),
             )
@@ -241,10 +241,10 @@ class SimNode:
         world.net.meshes[self.name] = mesh
         if coordinator is not None:
             process.spawn(self._run_log(coordinator, mesh, watch, agent, self.pool), "log")
-            telling = facts.tell_facts(self.name, calls, watch, self._facts, interval_s=facts.INTERVAL_S)
+            telling = facts.report_facts(self.name, calls, watch, self._facts, interval_s=facts.INTERVAL_S)
             process.spawn(telling, "facts")
         else:
-            agent.use(self.pool)
+            agent.set_pool(self.pool)
 
     def _facts(self) -> facts.NodeFacts:
         return facts.NodeFacts(wall=self.clock.wall())
@@ -281,7 +281,7 @@ class SimNode:
                 workers=lambda name, loop: VirtualWorker(name, loop, self),  # type: ignore[arg-type]
             )
             coordinator.attach_log(raft)
-            agent.use(pool)
+            agent.set_pool(pool)
             async with asyncio.TaskGroup() as parts:
                 parts.create_task(coordinator.serve())
                 parts.create_task(raft.wait_stopped())
@@ -386,8 +386,8 @@ class ClusterWorld:
         """For the trace of a failure."""
         self.trace.append((self.loop.time(), who, what))
 
-    def _listen(self, sender: str, to: str, cls: LinkClass, frame: bytes) -> None:
-        if cls is LinkClass.TASK and frame[1] not in _BEATS:
+    def _listen(self, sender: str, to: str, cls: TrafficClass, frame: bytes) -> None:
+        if cls is TrafficClass.TASK and frame[1] not in _BEATS:
             self.note(f"{sender}>{to}", frame)
 
     def story(self) -> str:
@@ -461,7 +461,7 @@ class ClusterWorld:
             assert node.coordinator is not None
             assert node.process is not None
             stores = node.coordinator.stores
-            await self._until(lambda stores=stores: stores.is_whole, 60.0, f"{name} has the whole history")
+            await self._until(lambda stores=stores: stores.is_complete, 60.0, f"{name} has the whole history")
             await self.checks.recordings.check(name, stores)
 
     # ---- what worlds of another kind have besides
@@ -551,7 +551,7 @@ class ClusterWorld:
             known = {member.id for member in coordinator.members()}
             for node in self.nodes.values():
                 if node.name not in known:
-                    member = Member(
+                    member = ClusterMember(
                         node.name,
                         f"{node.name}:7411",
                         f"{node.name}:7410",
@@ -673,7 +673,7 @@ class ClusterWorld:
                 if leader is not None:
                     workers, context = leader.workers, leader.process.context  # type: ignore[union-attr]
                     for name in self.names:
-                        self.loop.call_soon(workers._say_lead, name, context=context)  # type: ignore[union-attr]
+                        self.loop.call_soon(workers._announce_leadership, name, context=context)  # type: ignore[union-attr]
             case "heal":
                 net.heal()
             case "transfer":
@@ -832,7 +832,7 @@ class ClusterWorld:
         self.checks.cancel_asked.add(id)
         while True:
             answer = await self.ask(
-                self.anybody(), lambda engine: engine.ask(Cancel(id, reason="enough")), 20.0
+                self.anybody(), lambda engine: engine.call_leader(CancelExecution(id, reason="enough")), 20.0
             )
             if isinstance(answer, ExecutionView):
                 self.note("client", f"cancelled {id}: {answer.status}")
@@ -851,7 +851,9 @@ class ClusterWorld:
         while True:
             answer = await self.ask(
                 self.anybody(),
-                lambda engine: engine.ask(Signal(id, name, codec.encode(float(payload)), key=key)),
+                lambda engine: engine.call_leader(
+                    SendSignal(id, name, codec.encode(float(payload)), key=key)
+                ),
                 20.0,
             )
             if isinstance(answer, ExecutionView | Conflict | NotFound):

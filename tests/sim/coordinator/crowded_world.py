@@ -13,13 +13,13 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.breakpoints import held_in
-from node.coordinator.state.breakpoints import Breakpoint
-from node.coordinator.state.levels import BREAKPOINTS_LEVEL
+from node.coordinator.run.interventions.breakpoints import attempts_at_breakpoints
+from node.coordinator.state.executions.breakpoints import Breakpoint
+from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.state import State
-from node.features.breakpoints.state import AddBreakpoint, ExtendBreakpoint, RemoveBreakpoint
+from node.features.debugging.breakpoints.state import AddBreakpoint, ExtendBreakpoint, RemoveBreakpoint
+from node.language.messages import Concurrency, RateLimit, StepPolicy
 from tests.sim.coordinator.cluster_world import ClusterWorld
-from workflow.messages import Concurrency, RateLimit, StepPolicy
 
 
 class CrowdedWorld(ClusterWorld):
@@ -64,7 +64,7 @@ class CrowdedWorld(ClusterWorld):
             state = leader.coordinator.replica.state
             commands = [c.Resume(x.id, "ann", "", "") for x in state.executions.values() if x.paused]
             if state.deadletters.letters:
-                commands.append(c.RedriveLetters(list(state.deadletters.letters)))
+                commands.append(c.RedriveDeadLettersCommand(list(state.deadletters.letters)))
             is_open = any(row.state == "open" for row in state.breakers.rows.values())
             if not self.calm or is_open:
                 to = "auto" if self.calm else rng.choice(["open", "auto"])
@@ -89,7 +89,7 @@ class CrowdedWorld(ClusterWorld):
             commands.append(
                 AddBreakpoint("default", f"bp-{rng.getrandbits(48):012x}", row, rng.uniform(0.5, 3.0))
             )
-        for _, id in sorted(state.breakpoints.holding):
+        for _, id in sorted(state.breakpoints.paused_attempts):
             if rng.random() < 0.4:
                 commands.append(
                     rng.choice(
@@ -98,8 +98,10 @@ class CrowdedWorld(ClusterWorld):
                 )
         for x in state.executions.values():
             program = state.definitions[x.plan].program
-            for scope, _, stop in held_in(x):
-                same = scope.outputs.get(program.input_place(program.plan.step_ids.index(stop.step)))
+            for scope, _, stop in attempts_at_breakpoints(x):
+                same = scope.outputs.get(
+                    program.breakpoint_input_source(program.plan.step_ids.index(stop.step))
+                )
                 if rng.random() < 0.4:
                     commands.append(
                         c.Continue(x.id, stop.step, scope.path, rng.choice([None, same]), "ann", "", "")

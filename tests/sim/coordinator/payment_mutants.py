@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from unittest import mock
 
-from node.coordinator.leader import write_report
-from node.coordinator.leader.dispatch import Dispatching
-from node.coordinator.run import children, doubts, ending, loops
-from node.coordinator.run.retry_tracking import write_succeeded
+from node.coordinator.leader.reads import write_report
+from node.coordinator.leader.scheduling.dispatcher import Dispatcher
+from node.coordinator.run.lifecycle import children, loops, termination
+from node.coordinator.run.retries import in_doubt_writes
+from node.coordinator.run.retries.retry_tracking import write_succeeded
+from node.coordinator.run.retries.write_errors import may_have_taken_effect
 from node.coordinator.run.transition import Transition
-from node.coordinator.run.write_errors import may_have_taken_effect
 
 
 def _only_unanswered(error, step):
@@ -26,18 +27,18 @@ def _only_the_last_error(level, program, attempt, error):
 def _forgetting_after_a_refusal(t, x, program, scope, attempt, error):
     if error is not None and not _only_the_last_error(t.state.level, program, attempt, error):
         write_succeeded(x, program.last_steps[attempt.segment], scope.path)
-    doubts.note_error(t, x, program, scope, attempt, error)
+    in_doubt_writes.note_error(t, x, program, scope, attempt, error)
 
 
 def _unless_terminated(t, x, program, scope, attempt, error):
     if x.ending != "terminated":
-        doubts.note_error(t, x, program, scope, attempt, error)
+        in_doubt_writes.note_error(t, x, program, scope, attempt, error)
 
 
 MUTANTS = {
     "a retry starts a new child": lambda: mock.patch.object(children, "child_link", return_value=None),
     "a cancelled child drops its progress": lambda: mock.patch.object(
-        ending, "_is_continuable_child", return_value=False
+        termination, "_is_continuable_child", return_value=False
     ),
     "a while_loop restarts": lambda: mock.patch.object(
         loops, "_may_continue", lambda t, loop: bool(loop.digest)
@@ -45,11 +46,13 @@ MUTANTS = {
     "a while_loop restarts between rounds": lambda: mock.patch.object(
         loops, "_is_irreplaceable", return_value=False
     ),
-    "504 counts as a refusal": lambda: mock.patch.object(doubts, "may_have_taken_effect", _only_unanswered),
+    "504 counts as a refusal": lambda: mock.patch.object(
+        in_doubt_writes, "may_have_taken_effect", _only_unanswered
+    ),
     "a later refusal ends the doubt": lambda: mock.patch.object(
         Transition, "note_error", _forgetting_after_a_refusal
     ),
-    "cancel interrupts writes": lambda: mock.patch.object(Dispatching, "let_end", Dispatching.stop),
+    "cancel interrupts writes": lambda: mock.patch.object(Dispatcher, "let_end", Dispatcher.stop),
     "terminate records no doubt": lambda: mock.patch.object(Transition, "note_error", _unless_terminated),
     "the advice ignores children": lambda: mock.patch.object(write_report, "CHILDREN_MAX", 0),
 }

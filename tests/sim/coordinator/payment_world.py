@@ -27,28 +27,34 @@ from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.engine import TERMINAL, StartRequest
-from node.coordinator.operations import Pause, Resume, Retry, Skip, Terminate
-from node.coordinator.state.deadletters import letter_id
-from node.coordinator.state.journal import Kind, steps_of
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.operations import (
+    PauseOperation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
+    TerminateOperation,
+)
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.journal import EntryKind, steps_of
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import scopes_of
-from node.features.dead_letters.questions import ChangeLetter
-from node.features.migrations.background import Migrator
-from node.features.migrations.questions import StartMigration, Wanted
-from node.worker.messages import Lost, TaskOutcome
-from node.worker.outside_errors import error_result
+from node.features.dead_letters.queries import ChangeDeadLetter
+from node.features.workflows.migrations.background import Migrator
+from node.features.workflows.migrations.queries import MigrationRequest, StartMigration
+from node.language.loading.loader import load
+from node.language.messages import StepError
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import HttpFailed, HttpResponse, Services, Settings
+from node.language.steps.registry import LEVEL1
+from node.worker.messages import AttemptLoss, TaskOutcome
+from node.worker.task_errors import error_result
 from tests.sim.coordinator import virtual
 from tests.sim.coordinator.payment_workflows import ROOT, Workflows
 from tests.sim.coordinator.recording_checks import Recordings
 from tests.sim.coordinator.world import SimWorker, World, encode, play, restarted
 from tests.unit.coordinator.plans import stopped
 from tests.unit.coordinator.rig import raise_level
-from workflow.execute import run_segment
-from workflow.messages import StepError
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import HttpFailed, HttpResponse, Services, Settings
-from workflow.steps.registry import LEVEL1
 
 NULL = b"\xc0"
 HTTP_SETTINGS = Settings(allow_http=True, allow_localhost=True)
@@ -113,12 +119,14 @@ class PaymentWorker(SimWorker):
         if self.gone or world.epoch != self.epoch:
             return
         if key in self.cancelled or key in self.returned:
-            outcome = TaskOutcome(*key, lost=Lost("not_taken", "returned", started=False, at_fault=False))
+            outcome = TaskOutcome(
+                *key, lost=AttemptLoss("not_taken", "returned", started=False, at_fault=False)
+            )
         else:
             outcome = TaskOutcome(*key, result=encode(await self._result(key, task)))
             if world.rng.random() < 0.01:
                 outcome = TaskOutcome(
-                    *key, lost=Lost("runner_died", "signal 9", started=True, at_fault=False)
+                    *key, lost=AttemptLoss("runner_died", "signal 9", started=True, at_fault=False)
                 )
         if not self.gone and world.point(self.epoch) and world.rng.random() < 0.003:
             self._leave()
@@ -219,7 +227,7 @@ class PaymentWorld(World):
         write = (*self.places[id], step, task.path)
         x = engine.state.executions.get(id)
         for entry in x.journal if x is not None else ():
-            if entry.kind == Kind.DONE and entry.path == task.path:
+            if entry.kind == EntryKind.DONE and entry.path == task.path:
                 done = [name for _, name in steps_of(entry, engine.state.definitions[x.plan].plan)]
                 self.require(step not in done, f"{write} was sent again after it had succeeded")
         return await self.service.handle(write, request.headers["idempotency-key"], (id, step, task.path))
@@ -261,19 +269,19 @@ class PaymentWorld(World):
             has_effect = (*self.places[letter.execution_id], letter.step, letter.path) in self.service.effects
             action = rng.choice(["redrive"] * 4 + ["purge", "resolve" if has_effect else "redrive"])
             value = NULL if action == "resolve" else None
-            await ChangeLetter(action, letter_id(letter.number), letter.execution_id, value).answer(
+            await ChangeDeadLetter(action, letter_id(letter.number), letter.execution_id, value).execute(
                 engine, False
             )
         elif view.status == "failed":
             has_effect = (*self.places[id], view.error.node, ()) in self.service.effects
             action = "skip" if has_effect and rng.random() < 0.2 else "retry"
             self.retried.add(id)
-            await engine.operate(id, Skip(view.error.node) if action == "skip" else Retry())
+            await engine.operate(id, SkipOperation(view.error.node) if action == "skip" else RetryOperation())
         elif view.status in TERMINAL:
             return
         elif view.status == "paused" and rng.random() < 0.7:
             action = "resume"
-            await engine.operate(id, Resume())
+            await engine.operate(id, ResumeOperation())
         else:
             stops = ["cancel"] * 2 + ["terminate"] * (rng.random() < 0.5)
             action = rng.choice(["pause"] * 2 + ["migrate"] * 3 + ["nothing"] * 8 + stops)
@@ -284,20 +292,24 @@ class PaymentWorld(World):
         if action == "cancel":
             await engine.cancel(view.id)
         elif action in ("pause", "terminate"):
-            await engine.operate(view.id, Pause() if action == "pause" else Terminate())
+            await engine.operate(view.id, PauseOperation() if action == "pause" else TerminateOperation())
         elif action == "migrate":
             await _register(view.workflow_id, self.workflows.next_version(view.workflow_id), engine)
-            wanted = Wanted(view.workflow_id, None, resend_unknown=self.rng.random() < 0.7, wait_s=3.0)
-            await StartMigration(f"{self.rng.getrandbits(64):016x}", wanted).answer(engine, False)
+            wanted = MigrationRequest(
+                view.workflow_id, None, resend_unknown=self.rng.random() < 0.7, wait_s=3.0
+            )
+            await StartMigration(f"{self.rng.getrandbits(64):016x}", wanted).execute(engine, False)
 
     async def _wind_up(self, engine):
         """Let everything end. A step that keeps failing, for example by its timeout, is given up."""
         for x in list(engine.state.executions.values()):
             if x.paused is not None and not x.ending and not engine.state.deadletters.has_any(x.id):
-                await engine.operate(x.id, Resume())
+                await engine.operate(x.id, ResumeOperation())
         for letter in list(engine.state.deadletters.letters.values()):
             action = self.rng.choice(["redrive", "purge"])
-            await ChangeLetter(action, letter_id(letter.number), letter.execution_id).answer(engine, False)
+            await ChangeDeadLetter(action, letter_id(letter.number), letter.execution_id).execute(
+                engine, False
+            )
         return not engine.state.executions
 
     async def check(self):

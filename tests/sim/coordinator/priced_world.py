@@ -19,36 +19,36 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.engine import ExecutionView
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.node_time import labels_in
-from node.coordinator.state.prices import NodePrice, Prices
+from node.coordinator.state.cost.node_time import labels_in
+from node.coordinator.state.cost.prices import NodePrice, Prices
+from node.coordinator.state.cost.usage import DAY_S, add_quantities, per_second
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.coordinator.state.state import State
-from node.coordinator.state.usage import DAY_S, add_to, per_second
 from node.features.cost.prices.state import SetPrices
-from node.features.cost.pricing import priced
-from node.offer import Offer
+from node.features.cost.pricing import compute_bill
+from node.language.messages import Resources, ResourceSize, StepPolicy
+from node.language.policies.resources import GIB, amounts_of
+from node.resource_offer import ResourceOffer
 from node.worker.messages import TaskFrame
-from node.worker.session import WorkerInfo
+from node.worker.task_protocol import WorkerInfo
 from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode
-from workflow.messages import Resources, Size, StepPolicy
-from workflow.resources import GIB, amounts_of
 
 NODES: Final = {
-    "v": ({"class": "standard"}, Size(2000, 4 * GIB), "3600"),
-    "w1": ({"class": "gpu"}, Size(4000, 8 * GIB, (("gpu", 1),)), "36000"),
-    "w": ({"class": "spot", "preemptible": "true"}, Size(2000, 4 * GIB), "720"),
+    "v": ({"class": "standard"}, ResourceSize(2000, 4 * GIB), "3600"),
+    "w1": ({"class": "gpu"}, ResourceSize(4000, 8 * GIB, (("gpu", 1),)), "36000"),
+    "w": ({"class": "spot", "preemptible": "true"}, ResourceSize(2000, 4 * GIB), "720"),
 }
 SIZES: Final = (
     None,
     None,
-    Size(500, GIB),
-    Size(1000, 3 * GIB),
-    Size(4000, 8 * GIB),
-    Size(500, GIB, (("gpu", 1),)),
+    ResourceSize(500, GIB),
+    ResourceSize(1000, 3 * GIB),
+    ResourceSize(4000, 8 * GIB),
+    ResourceSize(500, GIB, (("gpu", 1),)),
 )
 
 
-def kind_of(name: str) -> tuple[dict[str, str], Size, str]:
+def kind_of(name: str) -> tuple[dict[str, str], ResourceSize, str]:
     return NODES.get(name) or NODES[name[0]]
 
 
@@ -71,7 +71,7 @@ class PricedWorld(ClusterWorld):
 
     def described(self, name: str, info: WorkerInfo) -> WorkerInfo:
         labels, size, _ = kind_of(name)
-        return replace(info, labels=labels, offer=Offer(size, size.memory))
+        return replace(info, labels=labels, offer=ResourceOffer(size, size.memory))
 
     def given_to(self, node: SimNode, frames: Sequence[TaskFrame]) -> None:
         labels, has, _ = kind_of(node.name)
@@ -110,11 +110,11 @@ class PricedWorld(ClusterWorld):
             view = await self.ask(leader, lambda engine, id=id: engine.get(id, steps=True), 20.0)
             assert isinstance(view, ExecutionView)
             for each in view.usage.occupied if view.usage is not None else ():
-                add_to(told.setdefault(each.kind, {}), per_second(each.size), each.held_us / 1e6)
+                add_quantities(told.setdefault(each.kind, {}), per_second(each.size), each.held_us / 1e6)
         sums: dict[str, dict[str, float]] = {}
         for row in state.usage.rows.values():
             for kind, quantities in row.occupied.items():
-                add_to(sums.setdefault(kind, {}), quantities)
+                add_quantities(sums.setdefault(kind, {}), quantities)
         for kind, quantities in told.items():
             for name, amount in quantities.items():  # the slower of two runs is in the sums alone
                 assert -1e-6 <= sums[kind][name] - amount <= 1e-6 + self._dropped(state, kind, name)
@@ -125,15 +125,15 @@ class PricedWorld(ClusterWorld):
         return sum(row.lost.get(kind, {}).get(name, 0.0) for row in state.usage.rows.values())
 
 
-def parts_of(has: Size) -> dict[str, str]:
+def parts_of(has: ResourceSize) -> dict[str, str]:
     return {"cpu": "0.3", "memory": "0.1", "gpu": "0.6"} if has.counts else {"cpu": "0.7", "memory": "0.3"}
 
 
 def check_bill(state: State) -> Any:
     today = int(state.now // DAY_S)
-    bill = priced(state, state.now, range(today - 1, today + 1))
+    bill = compute_bill(state, state.now, range(today - 1, today + 1))
     prices = {labels["class"]: float(price) for labels, _, price in NODES.values()}
-    rows = state.node_time.until(state.membership.members.values(), state.now)
+    rows = state.node_time.totals_at(state.membership.members.values(), state.now)
     cost = sum(row["nodes"] / 3600 * prices.get(labels_in(key).get("class"), 0) for key, row in rows.items())
     assert all(line.amount >= 0 for line in bill.lines)
     assert sum((line.amount for line in bill.lines), Decimal(0)) == bill.nodes_cost

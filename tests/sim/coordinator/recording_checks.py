@@ -8,10 +8,10 @@ from unittest import mock
 
 from msgspec.msgpack import encode as encode_move
 
-from node.coordinator.replay.source import Source
+from node.coordinator.replay.source import RecordingSource
 from node.coordinator.replay.timeline import Timeline
-from node.coordinator.run import moves as m
 from node.coordinator.run.commands import Completed
+from node.coordinator.run.recordings import recorded_events as m
 from node.coordinator.run.transition import Transition
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
@@ -49,8 +49,8 @@ class Recordings:
         for recording, number, move in fx.moves:
             encoded = encode_move(move)
             if (recording, number) not in self.moves:
-                self.seen[type(move.command if isinstance(move, m.Commanded) else move).__name__] += 1
-                self.seen.update(m.About(each.about).name for each in move.taken or ())
+                self.seen[type(move.command if isinstance(move, m.CommandApplied) else move).__name__] += 1
+                self.seen.update(m.LookupKind(each.about).name for each in move.taken or ())
             assert self.moves.setdefault((recording, number), encoded) == encoded, "replicas record otherwise"
         for x in fx.touched:
             if x.recording:
@@ -68,7 +68,7 @@ class Recordings:
         """When all has ended, and this voter's history is whole."""
         for recording, (record, definition) in self.ends.items():
             parts = await stores.recording(recording)
-            timeline = Timeline(Source(record, encode(definition.plan), definition.payload, parts))
+            timeline = Timeline(RecordingSource(record, encode(definition.plan), definition.payload, parts))
             assert timeline.advance(1_000_000)
             x = timeline.record
             assert (timeline.last, timeline.exact_until) == (len(timeline.events), None), f"{name} of {x.id}"

@@ -12,13 +12,13 @@ from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import StartRequest
 from node.coordinator.run import commands as c
 from node.coordinator.state.effects import Effects
-from node.features.schedules.questions import GetLog, LogPage
-from node.features.schedules.rows import Line
-from node.features.schedules.state import Decide, PutSchedule
-from node.features.schedules.when.calendar import calendar_of
-from node.features.schedules.when.due import DueTime, due_after, spread_of
-from node.features.schedules.when.marks import Mark, mark_at
-from node.features.schedules.when.rules import Rule, rule_of
+from node.features.triggers.queries import GetScheduleLog, ScheduleLogPage
+from node.features.triggers.recurrence.calendar import parse_calendar
+from node.features.triggers.recurrence.rules import RecurrenceRule, parse_rule
+from node.features.triggers.recurrence.scheduled_times import ScheduledTime, next_scheduled_time, spread_delay
+from node.features.triggers.recurrence.watermarks import Watermark, watermark_at
+from node.features.triggers.rows import ScheduleLogEntry
+from node.features.triggers.state import AdvanceSchedule, PutScheduleCommand
 from tests.sim.coordinator.workflows import right_wall
 
 if TYPE_CHECKING:
@@ -37,13 +37,13 @@ class ScheduleChecks:
 
     def __init__(self, world: ScheduledWorld) -> None:
         self._world = world
-        self.made: dict[str, Mark] = {}  # where each schedule began
+        self.made: dict[str, Watermark] = {}  # where each schedule began
         self.runs: dict[
             str, tuple[str, float]
         ] = {}  # execution -> its schedule and due time, once it was asked for
         self.backfills: dict[tuple[str, str], list[float]] = {}  # due times of each
-        self._rules: dict[str, Rule] = {}
-        self._calendar = calendar_of(world.calendar)
+        self._rules: dict[str, RecurrenceRule] = {}
+        self._calendar = parse_calendar(world.calendar)
         self.settled_at = 0.0
         self.decided = 0
         self.started = 0
@@ -66,9 +66,9 @@ class ScheduleChecks:
 
         def applied(batch: c.Batch, fx: Effects) -> None:
             for command in batch.commands:
-                if isinstance(command, PutSchedule):
+                if isinstance(command, PutScheduleCommand):
                     self.made.setdefault(command.name, command.moved.mark)
-                elif isinstance(command, Decide):
+                elif isinstance(command, AdvanceSchedule):
                     for line in command.lines:
                         self._has_come(command.name, line.until)
             on_applied(batch, fx)
@@ -88,7 +88,7 @@ class ScheduleChecks:
             )
 
     def _has_come(self, name: str, time: float) -> None:
-        due = self._after(name, mark_at(time - LOOK_BACK_S, "UTC"))
+        due = self._after(name, watermark_at(time - LOOK_BACK_S, "UTC"))
         while due is not None and due.time < time:
             due = self._after(name, due.mark)
         assert due is not None
@@ -97,13 +97,15 @@ class ScheduleChecks:
         if early > EARLY_S:
             self._world.wrong(f"{name}: what is due at {time} is decided {early:.4f} s early")
 
-    def _after(self, name: str, mark: Mark) -> DueTime | None:
+    def _after(self, name: str, mark: Watermark) -> ScheduledTime | None:
         definition = self._world.definitions[name]
         if name not in self._rules:
-            self._rules[name] = rule_of(definition["when"])
+            self._rules[name] = parse_rule(definition["when"])
         calendar = self._calendar if "calendar" in definition else None
-        spread_s = spread_of(name, 60.0 if "spread" in definition else 0.0)
-        return due_after(self._rules[name], calendar, definition.get("on_closed", "skip"), mark, spread_s)
+        spread_s = spread_delay(name, 60.0 if "spread" in definition else 0.0)
+        return next_scheduled_time(
+            self._rules[name], calendar, definition.get("on_closed", "skip"), mark, spread_s
+        )
 
     # ---- the end
 
@@ -120,7 +122,7 @@ class ScheduleChecks:
         begun = self._world.checks.begun.keys() & self.runs.keys()
         assert begun == started, f"executions without a decision, or the other way round: {begun ^ started}"
 
-    def _follow(self, name: str, lines: list[Line]) -> None:
+    def _follow(self, name: str, lines: list[ScheduleLogEntry]) -> None:
         """From one due time to the next, through all of the log."""
         since = None
         due = self._after(name, self.made[name])
@@ -144,16 +146,16 @@ class ScheduleChecks:
             self.started += 1
         assert due is None or due.start > self.settled_at, f"{name}: {due} has come, and nothing is decided"
 
-    async def _lines(self, name: str) -> list[Line]:
+    async def _lines(self, name: str) -> list[ScheduleLogEntry]:
         """Oldest first."""
-        lines: list[Line] = []
+        lines: list[ScheduleLogEntry] = []
         below = None
         while True:
-            question = GetLog("default", name, PAGE, below)
+            question = GetScheduleLog("default", name, PAGE, below)
             page = await self._world.ask(
-                self._world.anybody(), lambda engine, q=question: engine.ask(q), 20.0
+                self._world.anybody(), lambda engine, q=question: engine.call_leader(q), 20.0
             )
-            assert isinstance(page, LogPage), f"the log of {name}: {page}"
+            assert isinstance(page, ScheduleLogPage), f"the log of {name}: {page}"
             lines += page.lines
             below = page.cursor
             if below is None:

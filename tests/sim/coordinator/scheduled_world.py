@@ -24,16 +24,10 @@ from msgspec.structs import replace
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError
-from node.features.schedules.backfills.questions import BackfillView, PlanBackfill, PutBackfill
-from node.features.schedules.background import Timekeeper
-from node.features.schedules.questions import (
-    CalendarView,
-    PauseSchedule,
-    PutCalendar,
-    PutSchedule,
-    ScheduleView,
-)
-from node.features.schedules.rows import BACKFILLS, PLACES
+from node.features.triggers.backfills.queries import BackfillView, PlanBackfill, PutBackfill
+from node.features.triggers.background import ScheduleService
+from node.features.triggers.queries import CalendarView, PauseSchedule, PutCalendar, PutSchedule, ScheduleView
+from node.features.triggers.rows import BACKFILLS, SCHEDULE_PROGRESS
 from tests.sim.coordinator.cluster_world import CALM_S, FAULTS, ClusterWorld, SimNode
 from tests.sim.coordinator.processes import Process
 from tests.sim.coordinator.schedule_checks import ScheduleChecks
@@ -148,10 +142,10 @@ class ScheduledWorld(ClusterWorld):
                 raise OutcomeUnknown("nobody knows")
             return answers
 
-        keeper = Timekeeper(coordinator, engine.ask, start)
+        keeper = ScheduleService(coordinator, engine.call_leader, start)
         process.spawn(self._keep(process, keeper), "schedules")
 
-    async def _keep(self, process: Process, keeper: Timekeeper) -> None:
+    async def _keep(self, process: Process, keeper: ScheduleService) -> None:
         try:
             await keeper.run()
         except Exception as error:
@@ -197,7 +191,7 @@ class ScheduledWorld(ClusterWorld):
             await asyncio.sleep(0.1)
 
     async def _ask(self, question: Any) -> Any:
-        return await self.ask(self.anybody(), lambda engine: engine.ask(question), 20.0)
+        return await self.ask(self.anybody(), lambda engine: engine.call_leader(question), 20.0)
 
     async def _pause(self, name: str, *, pause: bool, after_s: float = 0.0) -> None:
         await asyncio.sleep(after_s)
@@ -236,8 +230,10 @@ class ScheduledWorld(ClusterWorld):
         if known is None:
             await asyncio.sleep(0.1)
             return
-        now = known.judged_wall() if leader is not None else right_wall()
-        starts = [place.start for place in PLACES.of(known.replica.state).values() if place.start > now]
+        now = known.consensus_wall_time() if leader is not None else right_wall()
+        starts = [
+            place.start for place in SCHEDULE_PROGRESS.of(known.replica.state).values() if place.start > now
+        ]
         left, lead = min(starts, default=now) - now, rng.choice([0.2, 1.1, 1.1, 2.2])
         if rng.random() < 0.1:
             left += rng.choice([60.0, 1200.0])  # as after a standstill
@@ -297,7 +293,7 @@ class ScheduledWorld(ClusterWorld):
         leader = self.leader()
         if leader is None or leader.coordinator is None:
             return False
-        places = PLACES.of(leader.coordinator.replica.state).values()
+        places = SCHEDULE_PROGRESS.of(leader.coordinator.replica.state).values()
         backfills = BACKFILLS.of(leader.coordinator.replica.state).values()
         return all(not place.start or place.start > right_wall() for place in places) and all(
             backfill.status == "done" for backfill in backfills

@@ -14,19 +14,19 @@ from contextvars import copy_context
 from typing import Any
 
 from node.errors import Unavailable
-from node.links.settings import LinkClass, LinkSettings
+from node.peers.settings import PeerSettings, TrafficClass
 from tests.sim.coordinator.processes import Process
 
-PATIENCE_S = {LinkClass.RAFT: 1.5, LinkClass.TASK: 3.0, LinkClass.API: 3.0}
+PATIENCE_S = {TrafficClass.RAFT: 1.5, TrafficClass.TASK: 3.0, TrafficClass.API: 3.0}
 TICK_S = 0.2
 
-Listen = Callable[[str, str, LinkClass, bytes], None]
+Listen = Callable[[str, str, TrafficClass, bytes], None]
 
 
 class Link:
     """One connection. An end is `open` until its kernel knows better."""
 
-    def __init__(self, one: SimMesh, other: SimMesh, cls: LinkClass, now: float) -> None:
+    def __init__(self, one: SimMesh, other: SimMesh, cls: TrafficClass, now: float) -> None:
         self.cls = cls
         self.meshes = {one.node_id: one, other.node_id: other}
         self.peer_of = {one.node_id: other.node_id, other.node_id: one.node_id}
@@ -50,7 +50,7 @@ class SimNet:
         self.rng = rng
         self.voters = voters
         self.meshes: dict[str, SimMesh] = {}
-        self.links: dict[tuple[str, str, LinkClass], Link] = {}
+        self.links: dict[tuple[str, str, TrafficClass], Link] = {}
         self.cuts: set[tuple[str, str]] = set()
         self.calm = False
         self.slowness = 1.0
@@ -59,7 +59,7 @@ class SimNet:
         self.catch: tuple[int, Callable[[Link, str], None]] | None = None
         """What is done with the link that next carries a message with this tag on a task link, and its sender."""
         self.listen = listen
-        self._connect_at: dict[tuple[str, str, LinkClass], float] = {}
+        self._connect_at: dict[tuple[str, str, TrafficClass], float] = {}
         self._loop = asyncio.get_running_loop()
         self._nobody = copy_context()
         """Packets on their way are steps of no process."""
@@ -121,16 +121,16 @@ class SimNet:
 
     # ---- links
 
-    def _pairs(self) -> list[tuple[str, str, LinkClass]]:
+    def _pairs(self) -> list[tuple[str, str, TrafficClass]]:
         names = sorted(self.meshes)
         pairs = []
         for number, one in enumerate(names):
             for other in names[number + 1 :]:
                 both = (one in self.voters) + (other in self.voters)
                 if both:
-                    pairs += [(one, other, LinkClass.TASK), (one, other, LinkClass.API)]
+                    pairs += [(one, other, TrafficClass.TASK), (one, other, TrafficClass.API)]
                 if both == 2:
-                    pairs.append((one, other, LinkClass.RAFT))
+                    pairs.append((one, other, TrafficClass.RAFT))
         return pairs
 
     def _tick(self) -> None:
@@ -173,7 +173,7 @@ class SimNet:
                 self._close_end(link, end, "no answer to pings", 0.0)
                 self._depart(link, end, None)
 
-    def _connect(self, key: tuple[str, str, LinkClass], now: float) -> None:
+    def _connect(self, key: tuple[str, str, TrafficClass], now: float) -> None:
         one, other, cls = key
         old = self.links.get(key)
         link = self.links[key] = Link(self.meshes[one], self.meshes[other], cls, now)
@@ -209,7 +209,12 @@ class SimNet:
     def send(self, link: Link, sender: str, frame: bytes) -> None:
         """From an end whose process believes the link to be up."""
         to = link.peer_of[sender]
-        if self.catch is not None and link.cls is LinkClass.TASK and frame[1] == self.catch[0] and link.whole:
+        if (
+            self.catch is not None
+            and link.cls is TrafficClass.TASK
+            and frame[1] == self.catch[0]
+            and link.whole
+        ):
             act = self.catch[1]
             self.catch = None
             act(link, sender)
@@ -257,18 +262,18 @@ class SimMesh:
     version = "sim"
 
     def __init__(self, net: SimNet, process: Process, node_id: str) -> None:
-        self.settings = LinkSettings()
+        self.settings = PeerSettings()
         self.node_id = node_id
         self.process = process
         self._net = net
-        self._links: dict[tuple[str, LinkClass], Link] = {}
-        self._frames: dict[LinkClass, Any] = {}
-        self._ups: dict[LinkClass, list[Any]] = {cls: [] for cls in LinkClass}
-        self._downs: dict[LinkClass, list[Any]] = {cls: [] for cls in LinkClass}
-        self._waiting: dict[tuple[str, LinkClass], list[asyncio.Future[None]]] = {}
+        self._links: dict[tuple[str, TrafficClass], Link] = {}
+        self._frames: dict[TrafficClass, Any] = {}
+        self._ups: dict[TrafficClass, list[Any]] = {cls: [] for cls in TrafficClass}
+        self._downs: dict[TrafficClass, list[Any]] = {cls: [] for cls in TrafficClass}
+        self._waiting: dict[tuple[str, TrafficClass], list[asyncio.Future[None]]] = {}
 
     def handle(
-        self, cls: LinkClass, *, on_frames: Any = None, on_up: Any = None, on_down: Any = None
+        self, cls: TrafficClass, *, on_frames: Any = None, on_up: Any = None, on_down: Any = None
     ) -> None:
         if on_frames is not None:
             self._frames[cls] = on_frames
@@ -277,23 +282,23 @@ class SimMesh:
         if on_down is not None:
             self._downs[cls].append(on_down)
 
-    def send(self, peer: str, cls: LinkClass, frame: bytes) -> bool:
+    def send(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
         link = self._links.get((peer, cls))
         if link is None:
             return False
-        if cls is LinkClass.TASK and not self._net.calm and self._net.rng.random() < 0.003:
+        if cls is TrafficClass.TASK and not self._net.calm and self._net.rng.random() < 0.003:
             return False  # no room
         if self.process.alive and link.open[self.node_id]:
             self._net.send(link, self.node_id, frame)
         return True
 
-    async def send_when_room(self, peer: str, cls: LinkClass, frame: bytes) -> bool:
+    async def send_with_backpressure(self, peer: str, cls: TrafficClass, frame: bytes) -> bool:
         return self.send(peer, cls, frame)
 
-    def is_up(self, peer: str, cls: LinkClass) -> bool:
+    def is_up(self, peer: str, cls: TrafficClass) -> bool:
         return (peer, cls) in self._links
 
-    async def wait_up(self, peer: str, cls: LinkClass, *, timeout_s: float) -> None:
+    async def wait_up(self, peer: str, cls: TrafficClass, *, timeout_s: float) -> None:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault((peer, cls), []).append(future)
         try:
@@ -302,17 +307,17 @@ class SimMesh:
         except TimeoutError:
             raise Unavailable(f"no link to {peer}; nothing was sent") from None
 
-    def role_of(self, peer: str, cls: LinkClass) -> None:
+    def role_of(self, peer: str, cls: TrafficClass) -> None:
         """No certificates here."""
 
-    def keeps_out(self, peer: str, cls: LinkClass) -> str:
+    def rejection_reason(self, peer: str, cls: TrafficClass) -> str:
         """Everybody knows who is a member."""
         return ""
 
-    def peers_up(self, cls: LinkClass) -> list[str]:
+    def peers_up(self, cls: TrafficClass) -> list[str]:
         return [peer for peer, of in self._links if of is cls]
 
-    def want(self, peer: str, cls: LinkClass, wanted: bool = True) -> None:
+    def want(self, peer: str, cls: TrafficClass, wanted: bool = True) -> None:
         """Everybody is linked with everybody here."""
 
     def set_address(self, peer: str, address: str) -> None:

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from node.errors import Overloaded
+from node.language.messages import SegmentResult, StepError
 from node.worker.agent import WorkerAgent
-from node.worker.messages import Lost, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
+from node.worker.messages import AttemptLoss, LostCode, TaskFrame, TaskHeartbeat, TaskKey, TaskOutcome
 from tests.sim.coordinator.processes import Process
 from tests.unit.coordinator.plans import stopped
-from workflow.messages import SegmentResult, StepError
 
 if TYPE_CHECKING:
     from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode
@@ -29,7 +29,7 @@ class _Run:
     def __init__(self, frame: TaskFrame) -> None:
         self.frame = frame
         self.started = False
-        self.stopping: Lost | str | None = None
+        self.stopping: AttemptLoss | str | None = None
         self.silent = False
 
 
@@ -77,18 +77,18 @@ class SimPool:
         for key, run in list(self._runs.items()):
             if run.frame.effect == "write" and run.stopping is None:
                 count += 1
-                self._stop(key, Lost(code, reason, run.started, False))
+                self._stop(key, AttemptLoss(code, reason, run.started, False))
         return count
 
     def give_back(self, keys: Sequence[TaskKey], *, cancelled: bool = False) -> None:
         for key in keys:
             if key in self._runs and not self._runs[key].started:
-                self._stop(key, Lost("not_taken", "it was given back", False, False))
+                self._stop(key, AttemptLoss("not_taken", "it was given back", False, False))
 
     def running(self) -> list[TaskKey]:
         return list(self._runs)
 
-    def _stop(self, key: TaskKey, how: Lost | str) -> None:
+    def _stop(self, key: TaskKey, how: AttemptLoss | str) -> None:
         run = self._runs.get(key)
         if run is None or run.stopping is not None:
             return
@@ -113,7 +113,7 @@ class SimPool:
                 [0.02, 0.02, 0.2, 1.0, 5.0] if not world.long_steps else [0.02, 7.0]
             )
             if rng.random() < 0.01:
-                self._end(key, run, Lost("runner_replaced", "its runner was replaced", True, False))
+                self._end(key, run, AttemptLoss("runner_replaced", "its runner was replaced", True, False))
                 return
         heartbeat_s = world.workflows.heartbeat_s(run.frame.task)
         if heartbeat_s is not None:
@@ -137,7 +137,7 @@ class SimPool:
         world, rng = self._world, self._world.rng
         chance = 1.0 if world.calm else rng.random()
         if chance < 0.02:
-            self._end(key, run, Lost("runner_died", "signal 9", True, True))
+            self._end(key, run, AttemptLoss("runner_died", "signal 9", True, True))
         elif chance < 0.08 and run.frame.effect != "wait":
             world.checks.run_failed(key, run.frame)
             error = StepError("step_failed", "it did not work", None)
@@ -150,14 +150,14 @@ class SimPool:
     def _stopped(self, key: TaskKey, run: _Run) -> None:
         if self._runs.get(key) is not run:
             return
-        if isinstance(run.stopping, Lost):
+        if isinstance(run.stopping, AttemptLoss):
             self._end(key, run, run.stopping)
         else:
             self._end(key, run, stopped())
 
-    def _end(self, key: TaskKey, run: _Run, how: SegmentResult | Lost) -> None:
+    def _end(self, key: TaskKey, run: _Run, how: SegmentResult | AttemptLoss) -> None:
         """The runner is done; the node's process takes its word when it runs."""
-        lost = how if isinstance(how, Lost) else None
+        lost = how if isinstance(how, AttemptLoss) else None
         outcome = TaskOutcome(*key, None if lost is not None else encode(how), lost)
         if run.started:
             self._world.checks.run_ended(self._process, key, run.frame)

@@ -17,20 +17,20 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from node.cluster.distances import way_to_majority_s
+from node.cluster.regions.latency import majority_round_trip_s
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView
-from node.coordinator.state.levels import REGIONS_LEVEL
-from node.coordinator.state.waited import waited_in
+from node.coordinator.state.executions.region_latency import region_wait_in
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.errors import Conflict, ThaiyyalError
 from node.features.regions.state import DrainRegion
+from node.language.messages import StepPolicy
+from node.language.policies.policy import parse_placement
+from node.language.policies.regions import REGION
 from node.worker.messages import TaskFrame
-from node.worker.session import WorkerInfo
+from node.worker.task_protocol import WorkerInfo
 from tests.sim.coordinator.cluster_world import ClusterWorld, SimNode
 from tests.sim.coordinator.processes import Process
-from workflow.messages import StepPolicy
-from workflow.policy import parse_place
-from workflow.regions import REGION
 
 REGIONS: Final = ("eu", "us", "ap")
 ROUND_TRIPS_S: Final = {("eu", "us"): 0.08, ("ap", "eu"): 0.15, ("ap", "us"): 0.2}
@@ -56,7 +56,7 @@ class _Ways:
         return round_trip_s(self.region, region)
 
     def way_s(self) -> float:
-        return way_to_majority_s(map(self.to_region, REGIONS), len(REGIONS))
+        return majority_round_trip_s(map(self.to_region, REGIONS), len(REGIONS))
 
 
 class SpreadWorld(ClusterWorld):
@@ -73,12 +73,12 @@ class SpreadWorld(ClusterWorld):
             segments = [
                 replace(segment, policy=replace(segment.policy or StepPolicy(), labels=labels))
                 for segment in plan.segments
-                for labels in [parse_place(rng.choice(PLACES))]
+                for labels in [parse_placement(rng.choice(PLACES))]
             ]
             plans[name] = replace(plan, segments=tuple(segments))
 
     def add_parts(self, node: SimNode, process: Process, coordinator: Coordinator) -> None:
-        coordinator.leader.placing.ways = _Ways(region_of(node.name))
+        coordinator.leader.placement.latencies = _Ways(region_of(node.name))
 
     def described(self, name: str, info: WorkerInfo) -> WorkerInfo:
         return replace(info, labels={REGION: region_of(name)})
@@ -139,7 +139,7 @@ class SpreadWorld(ClusterWorld):
             assert isinstance(view, ExecutionView)
             if view.usage is not None:
                 self.waited += 1
-                assert waited_in(view.usage) / 1e6 <= view.finished_at - view.created_at + 1e-6
+                assert region_wait_in(view.usage) / 1e6 <= view.finished_at - view.created_at + 1e-6
 
 
 async def _drain(leader: SimNode, region: str, on: bool) -> bool:

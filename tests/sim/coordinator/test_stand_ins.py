@@ -5,13 +5,13 @@ import random
 
 import pytest
 
-from node.bundles.bundle import Bundle
-from node.bundles.making import with_stand_ins
-from node.coordinator.replay.process.messages import Language
-from node.coordinator.replay.source import Source
-from node.coordinator.state.recordings import Part
+from node.coordinator.replay.process.messages import LanguageEnvironment
+from node.coordinator.replay.source import RecordingSource
+from node.coordinator.state.executions.recordings import RecordingPart
 from node.coordinator.state.state import decode_execution
 from node.coordinator.state.tables import encode
+from node.features.debugging.bundles.format.builder import redact_sources
+from node.features.debugging.bundles.format.bundle import DebugBundle
 from node.values.references import array_of
 from tests.sim.coordinator.asking_world import AskingWorld
 from tests.sim.coordinator.cluster_world import ClusterWorld, simulate
@@ -28,8 +28,10 @@ def sources_of(recordings):
     sources = {}
     for number, (record, definition) in recordings.ends.items():
         x = decode_execution(record)
-        part = Part(number, 0, x.moves, array_of([recordings.moves[number, at] for at in range(x.moves)]))
-        sources[x.id] = Source(record, encode(definition.plan), definition.payload, [part])
+        part = RecordingPart(
+            number, 0, x.moves, array_of([recordings.moves[number, at] for at in range(x.moves)])
+        )
+        sources[x.id] = RecordingSource(record, encode(definition.plan), definition.payload, [part])
     return sources
 
 
@@ -42,10 +44,10 @@ def test_each_simulated_execution_is_exact_to_its_last_event_and_shows_the_same_
     if not sources and IS_SOAK:
         pytest.skip("this world has recorded no execution")
     first = next(iter(sources))
-    hidden = with_stand_ins(sources, first, (), key=random.Random(seed).randbytes(32))
+    hidden = redact_sources(sources, first, (), key=random.Random(seed).randbytes(32))
     assert hidden != sources
     real, made = [
-        Bundle(id=first, sources=each, language=Language({}, {}, []), version="", made_at=0.0)
+        DebugBundle(id=first, sources=each, language=LanguageEnvironment({}, {}, []), version="", made_at=0.0)
         for each in (sources, hidden)
     ]
     every = 3 if IS_SOAK else 11

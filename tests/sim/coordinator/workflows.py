@@ -13,11 +13,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.coordinator.definitions import Compiled
-from tests.unit.coordinator.plans import Seg, make_plan, spawns, waits
-from tests.unit.coordinator.rig import encode
-from workflow import codec
-from workflow.messages import (
+from node.coordinator.definition_cache import CompiledDefinition
+from node.language import codec
+from node.language.messages import (
     BREAKPOINT,
     Concurrency,
     ControlPlan,
@@ -28,8 +26,10 @@ from workflow.messages import (
     Task,
     Usage,
     Wait,
-    try_of,
+    try_number_of,
 )
+from tests.unit.coordinator.plans import Seg, make_plan, spawns, waits
+from tests.unit.coordinator.rig import encode
 
 EPOCH = 1_700_000_000.0
 """What right clocks show when a world begins."""
@@ -152,7 +152,7 @@ class Workflows:
                 segments.append(Seg(after=[first], needs=[first], scope=1))
         self._add(name, segments, kinds, signals)
 
-    def compile(self, raw: bytes, packages: object = None) -> Compiled:
+    def compile(self, raw: bytes, packages: object = None) -> CompiledDefinition:
         """As `Plans`, with a definition that says what steps wait for: the leader asks it of each signal."""
         name = raw.decode() if raw[:1] != b"{" else json.loads(raw)["name"]
         plan = self.plans[name]
@@ -161,7 +161,7 @@ class Workflows:
             if kind == "signal":
                 nodes[plan.segments[index].steps[0]]["data"]["name"] = about
         payload = json.dumps({"name": name, "nodes": nodes}).encode()
-        return Compiled(plan.hash, payload, plan, encode(plan), name)
+        return CompiledDefinition(plan.hash, payload, plan, encode(plan), name)
 
     # ---- what steps do
 
@@ -184,7 +184,7 @@ class Workflows:
     def at_breakpoint(self, task: Task) -> SegmentResult | None:
         """Its report where it stops before a step: a condition holds from the second try on; "?" has no answer."""
         stops = [stop for stop in task.stops.before if stop.when != "?"] if task.stops is not None else []
-        stops = [stop for stop in stops if not stop.when or try_of(task.attempt) > 1]
+        stops = [stop for stop in stops if not stop.when or try_number_of(task.attempt) > 1]
         if not stops:
             return None
         step = min(stop.step for stop in stops)

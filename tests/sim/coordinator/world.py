@@ -19,20 +19,20 @@ from typing import Any
 import msgspec
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.definitions import Compile
+from node.coordinator.definition_cache import CompileFunction
 from node.coordinator.engine import TERMINAL, StartRequest
 from node.coordinator.settings import Settings
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.errors import ThaiyyalError
 from node.features import schema
-from node.worker.messages import Lost, TaskFrame, TaskOutcome
+from node.language import codec
+from node.language.messages import ControlPlan, SegmentResult, Task
+from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome
 from raft.driver import LeaderReady
 from raft.errors import Overloaded, Stopped
 from tests.unit.coordinator.plans import Seg, make_plan, retrying, spawns, stopped, waits
 from tests.unit.coordinator.rig import Plans
-from workflow import codec
-from workflow.messages import ControlPlan, SegmentResult, Task
 
 encode = msgspec.msgpack.Encoder().encode
 EPOCH = 1_700_000_000.0
@@ -191,7 +191,7 @@ class World:
             await engine.close()
             await asyncio.sleep(self.rng.random())  # down time
 
-    def compiler(self) -> Compile:
+    def compiler(self) -> CompileFunction:
         return Plans(*self.plans.items())
 
     def new_worker(self, epoch: int, engine: Coordinator, id: str) -> SimWorker:
@@ -436,7 +436,9 @@ class SimWorker:
         if key in self.cancelled:
             outcome = TaskOutcome(*key, result=encode(stopped()))
         elif chance < 0.02:
-            outcome = TaskOutcome(*key, lost=Lost("runner_replaced", "moved", started=False, at_fault=False))
+            outcome = TaskOutcome(
+                *key, lost=AttemptLoss("runner_replaced", "moved", started=False, at_fault=False)
+            )
         else:
             result = world.behave(task)
             if frame.effect == "write":
@@ -447,7 +449,7 @@ class SimWorker:
             outcome = TaskOutcome(*key, result=encode(result))
             if chance < 0.06:
                 outcome = TaskOutcome(
-                    *key, lost=Lost("runner_died", "signal 9", started=True, at_fault=False)
+                    *key, lost=AttemptLoss("runner_died", "signal 9", started=True, at_fault=False)
                 )
         if not world.point(self.epoch):
             return
@@ -459,7 +461,7 @@ class SimWorker:
     def _report(self, outcome: TaskOutcome) -> None:
         if self.gone or not self.world.point(self.epoch):
             return
-        self.engine.leader.reporting.outcomes(self.id, [outcome] * self.world.rng.choice([1, 1, 1, 2]))
+        self.engine.leader.reports.handle_outcomes(self.id, [outcome] * self.world.rng.choice([1, 1, 1, 2]))
 
     def _leave(self) -> None:
         self.gone = True

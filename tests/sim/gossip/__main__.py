@@ -19,14 +19,8 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.table import Table
 
-from gossip.settings import Settings
-from tests.sim.gossip.scenarios import (
-    cut_and_heal,
-    join_storm,
-    slow_members,
-    whole_run,
-    without_local_health,
-)
+from gossip.settings import GossipSettings
+from tests.sim.gossip.scenarios import cut_and_heal, join_storm, slow_members, whole_run, without_local_health
 
 Row = dict[str, object]
 
@@ -58,7 +52,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def _rows(members: int, options: argparse.Namespace) -> list[Row]:
-    settings = without_local_health(Settings()) if options.no_local_health else Settings()
+    settings = without_local_health(GossipSettings()) if options.no_local_health else GossipSettings()
     if options.cut:
         healed = cut_and_heal(members, cut_s=options.cut, seed=options.seed, loss=options.loss)
         return [{"members": members, "cut_s": options.cut, **dataclasses.asdict(healed)}]

@@ -9,13 +9,13 @@ import msgspec
 
 from gossip.core import Membership
 from gossip.effects import Effect
-from gossip.settings import Settings
-from gossip.table import Base
+from gossip.settings import GossipSettings
+from gossip.table import SharedMemberRows
 from tests.sim.gossip.simulation import Network, Simulation, _Request, base_of, node_address, node_name
 
 ROUND_TRIPS_S = {"ab": 0.08, "ac": 0.15, "bc": 0.2}
 JITTER = 0.1
-OF_NODES = Settings(rest_periods=2, rest_exchanges=4)
+OF_NODES = GossipSettings(rest_periods=2, rest_exchanges=4)
 
 
 class Regions(Simulation):
@@ -28,7 +28,7 @@ class Regions(Simulation):
         seed: int,
         far_loss: float = 0.0,
         told: bool = True,
-        settings: Settings = OF_NODES,
+        settings: GossipSettings = OF_NODES,
     ) -> None:
         self.places = places
         self.far_loss = far_loss
@@ -37,7 +37,7 @@ class Regions(Simulation):
         self._told = told
         self._sender = 0
         rows = base_of(len(places)).rows.values()
-        self._rows = Base(
+        self._rows = SharedMemberRows(
             {
                 row.node_id: msgspec.structs.replace(row, meta=place.encode())
                 for row, place in zip(rows, places, strict=True)

@@ -7,8 +7,8 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from gossip.settings import Settings
-from gossip.table import Change
+from gossip.settings import GossipSettings
+from gossip.table import MemberChange
 from tests.sim.gossip.simulation import SEEDS, Network, Simulation, Traffic, node_name
 
 WARM_S = 5.0
@@ -45,16 +45,16 @@ def whole_run(
     seed: int = 1,
     loss: float = 0.0,
     slow_share: float = 0.0,
-    settings: Settings | None = None,
+    settings: GossipSettings | None = None,
 ) -> Run:
     """Steady from 5 to 10 s, an update at 10 s, a crash at a quarter of the whole time, at 15 s at least."""
     started = time.process_time()
-    settings = settings or Settings()
+    settings = settings or GossipSettings()
     slow = range(2, 2 + round(members * slow_share))
     sim = Simulation(members, seed=seed, settings=settings, network=Network(loss=loss), slow=slow)
     teller, victim = 1, members - 1
-    told = sim.watch(teller, Change.UPDATED)
-    suspected, failed = sim.watch(victim, Change.SUSPECTED), sim.watch(victim, Change.FAILED)
+    told = sim.watch(teller, MemberChange.UPDATED)
+    suspected, failed = sim.watch(victim, MemberChange.SUSPECTED), sim.watch(victim, MemberChange.FAILED)
     sim.run(WARM_S)
     before = sim.traffic.copy()
     sim.run(WARM_S + WINDOW_S)
@@ -109,20 +109,20 @@ class Detection:
 
 
 def detection(
-    members: int, *, runs: int, loss: float = 0.0, settings: Settings | None = None, doubters: int = 0
+    members: int, *, runs: int, loss: float = 0.0, settings: GossipSettings | None = None, doubters: int = 0
 ) -> Detection:
     """`doubters`: so many have a link to it, and learn at once that it is gone."""
     suspected, first, last = [], [], []
     for seed in range(runs):
         sim = Simulation(members, seed=seed, settings=settings, network=Network(loss=loss))
         victim = members - 1
-        suspicion, death = sim.watch(victim, Change.SUSPECTED), sim.watch(victim, Change.FAILED)
+        suspicion, death = sim.watch(victim, MemberChange.SUSPECTED), sim.watch(victim, MemberChange.FAILED)
         sim.run(3.0 + sim.rng.random())
         suspicion.times.clear()
         crash_at = sim.now
         sim.crash(victim)
         for index in range(min(doubters, victim)):
-            sim.act(index, sim.cores[index].doubt(sim.now, node_name(victim)))
+            sim.act(index, sim.cores[index].probe_soon(sim.now, node_name(victim)))
         sim.run(crash_at + 60.0, stop=lambda death=death: len(death.times) == members - 1)  # type: ignore[misc]
         suspected.append(min(suspicion.times.values()) - crash_at)
         first.append(min(death.times.values()) - crash_at)
@@ -142,7 +142,7 @@ class Wrong:
 
 
 def wrong_beliefs(
-    members: int, *, loss: float, seconds: float, runs: int = 1, settings: Settings | None = None
+    members: int, *, loss: float, seconds: float, runs: int = 1, settings: GossipSettings | None = None
 ) -> Wrong:
     total = Wrong(0, 0, 0, 0)
     for seed in range(runs):
@@ -168,7 +168,7 @@ class Slow:
 
 
 def slow_members(
-    members: int, slow: int, *, seconds: float, seeds: Sequence[int], settings: Settings
+    members: int, slow: int, *, seconds: float, seeds: Sequence[int], settings: GossipSettings
 ) -> Slow:
     total = Slow(0, 0, 0, 0)
     for seed in seeds:
@@ -183,14 +183,14 @@ def slow_members(
     return total
 
 
-def missed_by_gossip_alone(members: int, *, loss: float, clusters: int, settings: Settings) -> float:
+def missed_by_gossip_alone(members: int, *, loss: float, clusters: int, settings: GossipSettings) -> float:
     """Share of updates that did not reach all within 6 s with exchanges switched off."""
     alone = replace(settings, exchange_period_s=1e6, rejoin_period_s=1e6)
     missed = updates = 0
     for seed in range(clusters):
         sim = Simulation(members, seed=seed, settings=alone, network=Network(loss=loss))
         sim.run(3.0)
-        told = sim.watch(1, Change.UPDATED)
+        told = sim.watch(1, MemberChange.UPDATED)
         for number in range(5):
             told.times.clear()
             sim.act(1, sim.cores[1].announce(sim.now, meta=bytes([number + 1])))
@@ -200,11 +200,11 @@ def missed_by_gossip_alone(members: int, *, loss: float, clusters: int, settings
     return missed / updates
 
 
-def without_local_health(settings: Settings) -> Settings:
+def without_local_health(settings: GossipSettings) -> GossipSettings:
     return replace(settings, awareness_max=1)
 
 
-def plain_swim(settings: Settings) -> Settings:
+def plain_swim(settings: GossipSettings) -> GossipSettings:
     """Neither local health nor shrinking suspicions."""
     return replace(settings, awareness_max=1, suspicion_max_mult=1)
 

@@ -18,22 +18,22 @@ from dataclasses import dataclass, field
 from gossip import codec
 from gossip.core import Membership
 from gossip.effects import (
-    Answer,
-    Ask,
-    AskFailed,
-    CallSeeds,
-    Conflict,
+    ContactSeeds,
     Effect,
+    IdConflictDetected,
     MemberEvent,
     Request,
     Response,
-    Send,
-    TableHeard,
+    SendDatagram,
+    SendStreamRequest,
+    SendStreamResponse,
+    StreamRequestFailed,
+    TableSync,
 )
-from gossip.messages import Address, Member, NodeId, Record, State, encode_datagram, size_of
-from gossip.seal import OVERHEAD_BYTES
-from gossip.settings import Settings
-from gossip.table import EMPTY, Base, Change
+from gossip.encryption import OVERHEAD_BYTES
+from gossip.messages import Address, Member, NodeId, State, WireMember, encode_datagram, size_of
+from gossip.settings import GossipSettings
+from gossip.table import EMPTY, MemberChange, SharedMemberRows
 
 STREAM_TIMEOUT_S = 5.0
 SEEDS = 3
@@ -76,9 +76,9 @@ def node_address(index: int) -> Address:
     return Address(f"10.{index >> 16 & 255}.{index >> 8 & 255}.{index & 255}", 7946)
 
 
-def base_of(members: int) -> Base:
+def base_of(members: int) -> SharedMemberRows:
     """The rows of a cluster in which all know all."""
-    return Base(
+    return SharedMemberRows(
         {
             node_name(i): Member(node_name(i), State.ALIVE, 0, node_address(i), b"", i + 1, 0)
             for i in range(members)
@@ -94,7 +94,7 @@ class Simulation:
         members: int,
         *,
         seed: int,
-        settings: Settings | None = None,
+        settings: GossipSettings | None = None,
         network: Network | None = None,
         known: bool = True,
         slow: Iterable[int] = (),
@@ -102,7 +102,7 @@ class Simulation:
         """`known`: all start established and know all; else member 0 is first and the others are started
         by `start`."""
         self.now = 0.0
-        self.settings = settings or Settings()
+        self.settings = settings or GossipSettings()
         self.network = network or Network()
         self.traffic = Traffic()
         self.rng = random.Random(seed)
@@ -113,8 +113,8 @@ class Simulation:
         self.false_suspicions = 0  # events about members that run and are not cut off
         self.false_deaths = 0
         self.accusations_by: dict[bool, int] = {False: 0, True: 0}  # of healthy members, by slow ones or not
-        self.watched: dict[tuple[NodeId, Change], Heard] = {}
-        self.conflicts: list[Conflict] = []
+        self.watched: dict[tuple[NodeId, MemberChange], Heard] = {}
+        self.conflicts: list[IdConflictDetected] = []
         self.events = 0
         self._serial = 0
         self._heap: list[tuple[float, int, int, object, object]] = []
@@ -160,7 +160,7 @@ class Simulation:
         if not calls:
             self._perform(index, core.establish(self.now))
         for i in calls:
-            self._perform(index, [Ask(node_address(i), core.open_exchange())])
+            self._perform(index, [SendStreamRequest(node_address(i), core.open_exchange())])
 
     def crash(self, index: int) -> None:
         self.up[index] = False
@@ -187,7 +187,7 @@ class Simulation:
         """Only members of one side reach each other; `lambda _: 0` heals."""
         self.side = [sides(i) for i in range(len(self.cores))]
 
-    def watch(self, member: int, change: Change) -> Heard:
+    def watch(self, member: int, change: MemberChange) -> Heard:
         """Record when each observer is told this of the member."""
         return self.watched.setdefault((node_name(member), change), Heard())
 
@@ -239,7 +239,7 @@ class Simulation:
                 assert type(what) is _Outcome
                 self._perform(index, core.handle(self.now, what.event, what.address))
         elif type(what) is _Request:
-            self._push(self.now, what.asker, _Outcome(AskFailed(what.request), None), None)
+            self._push(self.now, what.asker, _Outcome(StreamRequestFailed(what.request), None), None)
 
     def _tick(self, index: int) -> None:
         core = self.cores[index]
@@ -265,24 +265,24 @@ class Simulation:
     def _perform(self, index: int, effects: Iterable[Effect], *, arm: bool = True) -> None:
         for effect in effects:
             kind = type(effect)
-            if kind is Send:
+            if kind is SendDatagram:
                 self._send(index, effect)  # type: ignore[arg-type]
             elif kind is MemberEvent:
                 self._note(index, effect)  # type: ignore[arg-type]
-            elif kind is Ask:
+            elif kind is SendStreamRequest:
                 self._ask(index, effect.address, effect.request)  # type: ignore[union-attr]
-            elif kind is CallSeeds:
+            elif kind is ContactSeeds:
                 seed = self.rng.randrange(SEEDS)
                 if seed != index:
                     self._ask(index, node_address(seed), self.cores[index].open_exchange())
-            elif kind is Conflict:
+            elif kind is IdConflictDetected:
                 self.conflicts.append(effect)  # type: ignore[arg-type]
             else:
-                assert kind is not Answer
+                assert kind is not SendStreamResponse
         if arm:
             self._arm(index)
 
-    def _send(self, index: int, effect: Send) -> None:
+    def _send(self, index: int, effect: SendDatagram) -> None:
         self.traffic.datagrams += 1
         self.traffic.bytes += len(encode_datagram(effect.messages)) + OVERHEAD_BYTES
         if self.network.loss and self.rng.random() < self.network.loss:
@@ -296,21 +296,21 @@ class Simulation:
         self.traffic.stream_bytes += self._stream_bytes(request)
         target = self._index[address]
         if self.side[index] != self.side[target]:
-            self._push(self.now + STREAM_TIMEOUT_S, index, _Outcome(AskFailed(request), None), None)
+            self._push(self.now + STREAM_TIMEOUT_S, index, _Outcome(StreamRequestFailed(request), None), None)
             return
         self._push(self.now + self._delay(target), target, _Request(index, request), None)
 
     def _serve(self, index: int, what: _Request) -> None:
         effects = self.cores[index].handle(self.now, what.request)
         for effect in effects:
-            if isinstance(effect, Answer):
+            if isinstance(effect, SendStreamResponse):
                 self.traffic.stream_bytes += self._stream_bytes(effect.response)
                 outcome = _Outcome(effect.response, self._addresses[index])
                 self._push(self.now + self._delay(what.asker), what.asker, outcome, None)
-        self._perform(index, [effect for effect in effects if not isinstance(effect, Answer)])
+        self._perform(index, [effect for effect in effects if not isinstance(effect, SendStreamResponse)])
 
     def _stream_bytes(self, message: Request | Response) -> int:
-        if isinstance(message, TableHeard):
+        if isinstance(message, TableSync):
             rows = len(message.snapshot.base.ids) + message.snapshot.changed_count
             return rows * self._row_bytes + OVERHEAD_BYTES
         return len(codec.encode(message)) + OVERHEAD_BYTES
@@ -320,10 +320,10 @@ class Simulation:
         heard = self.watched.get((member, event.change))
         if heard is not None:
             heard.times.setdefault(index, self.now)
-        if event.change is Change.SUSPECTED or event.change is Change.FAILED:
+        if event.change is MemberChange.SUSPECTED or event.change is MemberChange.FAILED:
             target = int(member[1:])
             if self.up[target] and self.side[target] == self.side[index]:
-                if event.change is Change.FAILED:
+                if event.change is MemberChange.FAILED:
                     self.false_deaths += 1
                 else:
                     self.false_suspicions += 1
@@ -337,9 +337,9 @@ class _Request:
 
 @dataclass(frozen=True, slots=True)
 class _Outcome:
-    event: Response | AskFailed
+    event: Response | StreamRequestFailed
     address: Address | None
 
 
-def _record(name: NodeId) -> Record:
-    return Record(name, State.ALIVE, 0, Address("10.255.255.255", 7946), b"", 1 << 40, 0)
+def _record(name: NodeId) -> WireMember:
+    return WireMember(name, State.ALIVE, 0, Address("10.255.255.255", 7946), b"", 1 << 40, 0)

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from gossip.messages import State
-from gossip.table import Change
+from gossip.table import MemberChange
 from tests.sim.gossip.regions import OF_NODES, Regions
 from tests.sim.gossip.simulation import node_name
 
@@ -20,11 +20,11 @@ DATAGRAMS_ONLY = replace(OF_NODES, stream_probe=False)
 
 def suspected_after_s(sim: Regions, victim: int, by: range, *, linked: bool = False) -> float:
     """From its crash until one of `by` suspects it."""
-    heard = sim.watch(victim, Change.SUSPECTED)
+    heard = sim.watch(victim, MemberChange.SUSPECTED)
     crashed_at = sim.now
     sim.crash(victim)
     for index in by if linked else ():
-        sim.act(index, sim.cores[index].doubt(sim.now, node_name(victim)))
+        sim.act(index, sim.cores[index].probe_soon(sim.now, node_name(victim)))
     assert sim.run(crashed_at + 30, stop=lambda: any(index in heard.times for index in by))
     return sim.now - crashed_at
 
@@ -33,7 +33,7 @@ def test_members_of_one_place_do_exactly_what_those_do_that_know_of_no_places():
     def story(told: bool):
         sim = Regions("aaaaa", seed=3, told=told)
         sim.network.loss = 0.1
-        dead = sim.watch(4, Change.FAILED)
+        dead = sim.watch(4, MemberChange.FAILED)
         sim.run(10)
         sim.crash(4)
         sim.run(30)
@@ -138,8 +138,8 @@ def test_a_region_that_was_cut_off_for_minutes_is_found_again_soon(place, is_gre
         assert sim.awareness_peak == 0
         sim.cut(lambda _: 0)
         if is_greeted:
-            sim.act(5, sim.cores[5].greet(sim.now, node_name(inside)))
-            sim.act(inside, sim.cores[inside].greet(sim.now, node_name(5)))
+            sim.act(5, sim.cores[5].on_reconnected(sim.now, node_name(inside)))
+            sim.act(inside, sim.cores[inside].on_reconnected(sim.now, node_name(5)))
         assert sim.run(185 + within_s, stop=sim.agree)
         sim.run(sim.now + 20)
         assert sim.false_deaths == 0

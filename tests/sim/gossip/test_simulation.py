@@ -13,8 +13,8 @@ import statistics
 import pytest
 
 from gossip.messages import State
-from gossip.settings import Settings
-from gossip.table import Change
+from gossip.settings import GossipSettings
+from gossip.table import MemberChange
 from tests.sim.gossip.scenarios import (
     cut_and_heal,
     detection,
@@ -30,7 +30,7 @@ from tests.sim.gossip.simulation import Network, Simulation, node_name
 
 SOAK = os.environ.get("THAIYYAL_SOAK") == "1"
 soak = pytest.mark.skipif(not SOAK, reason="long run: set THAIYYAL_SOAK=1")
-T = Settings().probe_period_s
+T = GossipSettings().probe_period_s
 
 
 # Cost.
@@ -68,7 +68,7 @@ def test_in_a_small_cluster_a_killed_member_is_dead_for_all_within_3_to_5_second
     assert found.dead_last[-1] <= 6.0
 
 
-AT_REST = Settings(phase_s=0.0, rest_periods=2, rest_exchanges=4)
+AT_REST = GossipSettings(phase_s=0.0, rest_periods=2, rest_exchanges=4)
 
 
 def test_at_rest_a_member_sends_half_as_many_datagrams() -> None:
@@ -104,7 +104,7 @@ def test_loss_delays_detection_only_a_little() -> None:
 @pytest.mark.parametrize("loss", [0.05, 0.1, 0.2])
 def test_false_suspicions_follow_the_formula(loss: float) -> None:
     """(1-(1-q)²)·(1-(1-q)⁴)³ per probe, without the stream probe and local health (SWIM, section 3.1)."""
-    settings = without_local_health(Settings(stream_probe=False))
+    settings = without_local_health(GossipSettings(stream_probe=False))
     seen = wrong_beliefs(100, loss=loss, seconds=40.0, settings=settings)
     expected = (1 - (1 - loss) ** 2) * (1 - (1 - loss) ** 4) ** 3
     error = math.sqrt(expected * (1 - expected) / seen.probes)
@@ -123,7 +123,7 @@ def test_loss_alone_never_makes_a_suspect_with_the_stream_probe(loss: float) -> 
 def test_small_clusters_do_not_bury_the_living(members: int, stream_probe: bool) -> None:
     """With 4 sends per update, memberlist's for up to 9 members, three of them do; the floor is 12."""
     runs = 20 if SOAK else 2
-    settings = Settings(stream_probe=stream_probe)
+    settings = GossipSettings(stream_probe=stream_probe)
     assert wrong_beliefs(members, loss=0.1, seconds=600.0, runs=runs, settings=settings).deaths == 0
     assert wrong_beliefs(members, loss=0.2, seconds=600.0, runs=runs // 2, settings=settings).deaths <= 1
 
@@ -132,7 +132,9 @@ def test_small_clusters_do_not_bury_the_living(members: int, stream_probe: bool)
 def test_the_floor_of_sends_is_what_lets_gossip_alone_reach_all_of_a_small_cluster(members: int) -> None:
     """memberlist's limit is 4 up to 9 members; it misses some without any loss."""
     floors = {
-        floor: missed_by_gossip_alone(members, loss=0.3, clusters=10, settings=Settings(retransmit_min=floor))
+        floor: missed_by_gossip_alone(
+            members, loss=0.3, clusters=10, settings=GossipSettings(retransmit_min=floor)
+        )
         for floor in (4, 12)
     }
     assert floors[12] == 0.0
@@ -143,8 +145,8 @@ def test_the_floor_of_sends_is_what_lets_gossip_alone_reach_all_of_a_small_clust
 def test_local_health_saves_healthy_members_from_slow_ones(slow: int) -> None:
     """Lifeguard's point: at least five times fewer accusations."""
     seeds = range(5) if SOAK else range(1)
-    on = slow_members(100, slow, seconds=60.0, seeds=seeds, settings=Settings())
-    off = slow_members(100, slow, seconds=60.0, seeds=seeds, settings=without_local_health(Settings()))
+    on = slow_members(100, slow, seconds=60.0, seeds=seeds, settings=GossipSettings())
+    off = slow_members(100, slow, seconds=60.0, seeds=seeds, settings=without_local_health(GossipSettings()))
     assert on.by_slow * 5 <= off.by_slow, (on, off)
     assert on.by_slow > 0, "else the slow ones were not slow enough to show anything"
     assert on.by_healthy == off.by_healthy == 0
@@ -153,8 +155,8 @@ def test_local_health_saves_healthy_members_from_slow_ones(slow: int) -> None:
 
 @soak
 def test_lifeguard_against_plain_swim() -> None:
-    on = slow_members(100, 5, seconds=60.0, seeds=range(5), settings=Settings())
-    off = slow_members(100, 5, seconds=60.0, seeds=range(5), settings=plain_swim(Settings()))
+    on = slow_members(100, 5, seconds=60.0, seeds=range(5), settings=GossipSettings())
+    off = slow_members(100, 5, seconds=60.0, seeds=range(5), settings=plain_swim(GossipSettings()))
     assert on.by_slow * 5 <= off.by_slow
     assert on.suspicions * 3 <= off.suspicions
     assert on.deaths <= off.deaths
@@ -166,7 +168,7 @@ def test_a_member_paused_for_two_seconds_is_suspected_never_dead_and_refutes(see
     sim = Simulation(20, seed=seed)
     sim.run(5.0)
     sim.pause(7, 2.0)
-    suspected = sim.watch(7, Change.SUSPECTED)
+    suspected = sim.watch(7, MemberChange.SUSPECTED)
     sim.run(20.0)
     assert len(suspected.times) == 19
     assert sim.false_deaths == 0
@@ -257,7 +259,7 @@ def test_everybody_restarting_at_once_forms_the_cluster_again() -> None:
 def test_leaving_is_seen_by_all_without_a_suspicion() -> None:
     sim = Simulation(100, seed=1)
     sim.run(5.0)
-    left = sim.watch(7, Change.LEFT)
+    left = sim.watch(7, MemberChange.LEFT)
     sim.act(7, sim.cores[7].leave(sim.now))
     sim.run(7.0, stop=lambda: sim.cores[7].has_spread)
     sim.crash(7)
@@ -265,12 +267,14 @@ def test_leaving_is_seen_by_all_without_a_suspicion() -> None:
     assert len(left.times) == 100
     assert max(left.times.values()) <= 6.0
     assert sim.agree()
-    assert not sim.watched.keys() - {(node_name(7), Change.LEFT)}
+    assert not sim.watched.keys() - {(node_name(7), MemberChange.LEFT)}
 
 
 def test_one_seed_gives_one_run() -> None:
     def trace(seed: int) -> tuple[object, ...]:
-        sim = Simulation(20, seed=seed, network=Network(loss=0.3), settings=Settings(stream_probe=False))
+        sim = Simulation(
+            20, seed=seed, network=Network(loss=0.3), settings=GossipSettings(stream_probe=False)
+        )
         sim.run(30.0)
         return sim.events, sim.traffic, sim.false_suspicions, [core.digest for core in sim.cores]
 
@@ -279,7 +283,7 @@ def test_one_seed_gives_one_run() -> None:
 
 
 def test_cores_keep_their_invariants_under_loss_pauses_and_cuts() -> None:
-    sim = Simulation(12, seed=9, network=Network(loss=0.2), settings=Settings(stream_probe=False))
+    sim = Simulation(12, seed=9, network=Network(loss=0.2), settings=GossipSettings(stream_probe=False))
     for step in range(60):
         if step % 10 == 3:
             sim.pause(sim.rng.randrange(12), 3.0)

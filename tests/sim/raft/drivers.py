@@ -32,7 +32,7 @@ from raft.errors import RaftError
 from raft.journal import FileJournal, JournalSettings
 from raft.snapshots import FileSnapshotStore
 from raft.transport import MemoryTransport
-from raft.workers import Worker
+from raft.workers import WorkerThread
 from tests.property.raft.simulated_disk import SimulatedCrash, SimulatedDisk
 
 JOURNAL = JournalSettings(segment_bytes=8192, reserve_bytes=1024, cache_bytes_max=2000)
@@ -63,7 +63,7 @@ class _VirtualSelector(selectors.SelectSelector):
         return super().select(0)
 
 
-class VirtualWorker(Worker):
+class VirtualWorker(WorkerThread):
     """Does each job at once, a little later, one after the other; a crash in it is the crash of its member."""
 
     def __init__(self, name: str, loop: asyncio.AbstractEventLoop, member: Member) -> None:
@@ -242,8 +242,8 @@ class Member:
             raft._closed = True
             if raft._timer is not None:
                 raft._timer.cancel()
-            if raft._snapshotting.background is not None:
-                raft._snapshotting.background.cancel()
+            if raft._snapshot_manager.background is not None:
+                raft._snapshot_manager.background.cancel()
             for _, _, futures in raft._proposals.waiting:
                 for future in futures:
                     future.cancel()

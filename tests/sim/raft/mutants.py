@@ -253,7 +253,7 @@ class StaysWithAnOldSnapshot(Core):
     def _on_append_reply(self, now: float, sender: str, message: AppendReply) -> None:
         progress = self.progress.get(sender)
         if progress is not None and progress.snapshot is not None and message.match < self.log.base_index:
-            progress.contact = now
+            progress.last_contact_at = now
             return
         super()._on_append_reply(now, sender, message)
 

@@ -11,7 +11,7 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from raft.messages import decode_known, encode_frame
+from raft.messages import decode_known_messages, encode_frame
 
 Deliver = Callable[[str, str, int, Any], None]
 Schedule = Callable[..., None]
@@ -21,7 +21,7 @@ KINDS = ("tcp", "late", "wild")
 
 def over_the_wire(message: Any) -> Any:
     """Encoded and decoded, as a real message is."""
-    return decode_known(encode_frame([message]))[0][0]
+    return decode_known_messages(encode_frame([message]))[0][0]
 
 
 class Network:

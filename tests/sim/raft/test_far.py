@@ -182,7 +182,7 @@ def test_a_leader_stays_while_its_heartbeats_wait_behind_a_long_frame():
     for _ in range(15):
         world.run(0.2)
         for name in ("b1", "b2", "cw"):
-            world[name].core.bytes_come(world.now, "a1")
+            world[name].core.on_partial_frame(world.now, "a1")
             world[name].pump()
     assert world.leader is world["a1"]
     assert {world[name].core.leader_id for name in NAMES} == {"a1"}

@@ -897,7 +897,7 @@ class World:
                     f"  {node.name}: {core.role.value} term {core.term} leader {core.leader_id} log "
                     f"{core.log.base_index}..{core.log.last_index} commit {core.commit_index} applied {node.applied} "
                     f"synced {core.synced_index} config {sorted(core.log.config.voters)} "
-                    f"{ {p: (g.pace.value, g.match, g.next) for p, g in core.progress.items()} }"
+                    f"{ {p: (g.mode.value, g.match, g.next) for p, g in core.progress.items()} }"
                 )
             else:
                 lines.append(f"  {node.name}: down")

@@ -9,10 +9,16 @@ from typing import Any
 
 import pytest
 
-from node.api.authentication import Authenticator, Grants, Shown, Unauthenticated, caller_of
-from node.api.local_access import LocalCredential
-from node.api.tls import grants_of_certificate
-from node.coordinator.state.api_tokens import ApiToken, new_secret
+from node.api.auth.authentication import (
+    AuthenticatedIdentity,
+    Authenticator,
+    RequestCredentials,
+    Unauthenticated,
+    caller_of,
+)
+from node.api.auth.local_access import LocalCredential
+from node.api.tls import identity_of_certificate
+from node.coordinator.state.auth.api_tokens import ApiToken, new_secret
 from tests.transcripts import transcribed
 from tests.unit.api.test_jwt_tokens import Issuer, token
 
@@ -21,40 +27,40 @@ NOW = 2_000_000_000.0
 
 @dataclass
 class OneToken:
-    known: ApiToken
+    find_token: ApiToken
 
     async def create(self, **_: Any) -> tuple[ApiToken, str]:
         raise NotImplementedError
 
     async def find(self, id: str) -> ApiToken | None:
-        return self.known if id == self.known.id else None
+        return self.find_token if id == self.find_token.id else None
 
     def used(self, token: ApiToken) -> None:
         pass
 
 
-def login_at(grants: Grants, tenant: str | None = None) -> float:
-    return caller_of(grants, Shown(tenant=tenant)).login_at
+def login_at(grants: AuthenticatedIdentity, tenant: str | None = None) -> float:
+    return caller_of(grants, RequestCredentials(tenant=tenant)).login_at
 
 
 async def test_a_token_of_the_cluster_is_a_login_of_when_it_was_made() -> None:
     secret = new_secret()
     known = ApiToken(secret.id, secret.hash, "ci", "*", "admin", NOW - 500, NOW + 500)
-    authenticator = Authenticator(tokens=OneToken(known), wall=lambda: NOW)
+    authenticator = Authenticator(tokens=OneToken(known), clock=lambda: NOW)
     for _ in range(2):  # the second time it is known
-        grants = await authenticator.grants(Shown(f"Bearer {secret.text}"))
+        grants = await authenticator.authenticate(RequestCredentials(f"Bearer {secret.text}"))
         assert login_at(grants) == login_at(grants, "acme") == NOW - 500
 
 
 async def test_a_cached_token_is_refused_once_it_expires() -> None:
     secret, now = new_secret(), NOW
     known = ApiToken(secret.id, secret.hash, "ci", "*", "admin", NOW - 500, NOW + 500)
-    authenticator = Authenticator(tokens=OneToken(known), wall=lambda: now)
-    shown = Shown(f"Bearer {secret.text}")
-    await authenticator.grants(shown)
+    authenticator = Authenticator(tokens=OneToken(known), clock=lambda: now)
+    shown = RequestCredentials(f"Bearer {secret.text}")
+    await authenticator.authenticate(shown)
     now = known.expires_at
     with pytest.raises(Unauthenticated):
-        await authenticator.grants(shown)
+        await authenticator.authenticate(shown)
 
 
 async def test_the_nodes_own_user_logs_in_with_each_request(tmp_path: Path) -> None:
@@ -63,8 +69,10 @@ async def test_the_nodes_own_user_logs_in_with_each_request(tmp_path: Path) -> N
     written = json.loads((tmp_path / "local-access.json").read_text())["token"]
     credential.withdraw()
     times = iter([NOW, NOW + 5])
-    authenticator = Authenticator(local=credential, wall=lambda: next(times))
-    found = [login_at(await authenticator.grants(Shown(f"Bearer {written}"))) for _ in range(2)]
+    authenticator = Authenticator(local=credential, clock=lambda: next(times))
+    found = [
+        login_at(await authenticator.authenticate(RequestCredentials(f"Bearer {written}"))) for _ in range(2)
+    ]
     assert found == [NOW, NOW + 5]
 
 
@@ -80,4 +88,4 @@ async def test_a_jwt_says_when_its_owner_has_logged_in_or_at_least_when_it_was_m
 def test_a_client_certificate_is_a_login_of_when_it_was_issued() -> None:
     names = [[("commonName", "robot")], [("organizationName", "*")], [("organizationalUnitName", "admin")]]
     shown = {"subject": names, "notBefore": "May 18 03:33:20 2033 GMT"}
-    assert login_at(grants_of_certificate(shown)) == NOW
+    assert login_at(identity_of_certificate(shown)) == NOW

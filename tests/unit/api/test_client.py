@@ -16,10 +16,12 @@ from aiohttp import web
 import thaiyyal
 from node.coordinator.engine import StartRequest
 from node.errors import Overloaded, Unavailable
+from node.language.codec import decode
 from tests.api_server import DEAD, FAIL, HOLD, Served, closed_address, serve
 from tests.embedded_node import Tenant
 from tests.transcripts import transcribed
 from tests.waiting import until
+from thaiyyal._transport.connection import normalize_address, retry_delay_s
 from thaiyyal.client import (
     ApiError,
     Client,
@@ -31,8 +33,6 @@ from thaiyyal.client import (
     Unreachable,
     WaitTimeout,
 )
-from thaiyyal.connection import normal_address, retry_delay_s
-from workflow.codec import decode
 
 NUMBER = {"workflow_id": "w", "nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
 QUICK = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, connect_timeout_s=1.0)
@@ -295,7 +295,7 @@ async def test_a_batch_takes_what_a_start_takes(client: Client, monkeypatch: pyt
 async def test_a_batch_may_be_longer_than_a_request(
     served: Served, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("thaiyyal.starts.batch_starts_max", 2)
+    monkeypatch.setattr("thaiyyal.api.executions.starts.batch_starts_max", 2)
     found = await client.batch([{**NUMBER, "workflow_id": f"w{number}"} for number in range(5)], wait_s=60)
     assert [answer.workflow_id for answer in found if isinstance(answer, Execution)] == [
         f"w{number}" for number in range(5)
@@ -392,7 +392,7 @@ def test_the_client_is_imported_when_it_is_used() -> None:
     ],
 )
 def test_addresses_are_completed(address: str, normal: str) -> None:
-    assert normal_address(address) == normal
+    assert normalize_address(address) == normal
 
 
 @pytest.mark.parametrize(
@@ -415,7 +415,7 @@ def test_addresses_are_completed(address: str, normal: str) -> None:
 )
 def test_what_is_no_address_is_refused(address: str) -> None:
     with pytest.raises(ValueError, check=transcribed()):
-        normal_address(address)
+        normalize_address(address)
 
 
 @pytest.mark.parametrize(
@@ -423,7 +423,7 @@ def test_what_is_no_address_is_refused(address: str) -> None:
 )
 def test_a_refused_address_is_shown_without_what_may_be_a_secret(address: str) -> None:
     with pytest.raises(ValueError, check=transcribed()) as refused:
-        normal_address(address)
+        normalize_address(address)
     assert "secret" not in str(refused.value)
 
 

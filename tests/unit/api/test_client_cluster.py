@@ -18,8 +18,8 @@ from tests.api_server import DEAD, Served, serve
 from tests.cluster_rig import Rig
 from tests.embedded_node import Tenant
 from tests.waiting import until
+from thaiyyal._transport.connection import AddressSelector, parse_retry_after
 from thaiyyal.client import ApiError, Client, RetrySettings, SyncClient, Unreachable
-from thaiyyal.connection import Addresses, seconds_of
 
 NUMBER = {"workflow_id": "w", "nodes": [{"id": "a", "type": "number", "data": {"value": 5}}]}
 QUICK = RetrySettings(attempts_max=4, delay_first_s=0.001, delay_max_s=0.002, connect_timeout_s=1.0)
@@ -48,7 +48,7 @@ async def deaf() -> AsyncIterator[tuple[str, Callable[[], int]]]:
 
 
 def test_calls_that_fail_together_move_to_the_next_address_once() -> None:
-    addresses = Addresses(["a", "b", "c"], rest_s=5.0)
+    addresses = AddressSelector(["a", "b", "c"], rest_s=5.0)
     assert addresses.choose(0.0) == "a"
     for _ in range(64):
         addresses.failed("a", 0.0)
@@ -57,7 +57,7 @@ def test_calls_that_fail_together_move_to_the_next_address_once() -> None:
 
 
 def test_a_dead_address_is_asked_again_only_after_its_rest_or_when_no_other_is_left() -> None:
-    addresses = Addresses(["a", "b"], rest_s=5.0)
+    addresses = AddressSelector(["a", "b"], rest_s=5.0)
     addresses.failed("a", 0.0)
     assert addresses.choose(1.0) == "b"
     addresses.failed("b", 1.0)
@@ -113,12 +113,12 @@ async def test_overload_stays_with_the_node_and_waits(tenant: Tenant) -> None:
 
 
 def test_retry_after_may_be_seconds_or_a_date() -> None:
-    assert seconds_of(None) == 0.0
-    assert seconds_of("7") == 7.0
-    assert seconds_of("soon") == 0.0
+    assert parse_retry_after(None) == 0.0
+    assert parse_retry_after("7") == 7.0
+    assert parse_retry_after("soon") == 0.0
     later = datetime.now(UTC) + timedelta(seconds=90)
-    assert seconds_of(format_datetime(later, usegmt=True)) == pytest.approx(89.5, abs=1.5)
-    assert seconds_of(format_datetime(later - timedelta(hours=1), usegmt=True)) == 0.0
+    assert parse_retry_after(format_datetime(later, usegmt=True)) == pytest.approx(89.5, abs=1.5)
+    assert parse_retry_after(format_datetime(later - timedelta(hours=1), usegmt=True)) == 0.0
 
 
 # --- operators' calls -------------------------------------------------------------------------------------

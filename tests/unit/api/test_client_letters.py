@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from node.coordinator.state.deadletters import number_of
-from node.features.dead_letters.questions import ChangeLetter, ChangeSome, PreviewLetters
-from node.features.dead_letters.views import LetterFilter
+from node.coordinator.state.executions.deadletters import number_of
+from node.features.dead_letters.queries import ChangeDeadLetter, ChangeDeadLetterChunk, PreviewDeadLetters
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language.codec import decode
 from tests.api_server import Served
 from tests.dead_letters import add_letters, shop_loop
 from thaiyyal.client import ApiError, Client, Execution, SyncClient
-from workflow.codec import decode
 
 
 async def test_letters_are_listed_grouped_and_shown(served: Served) -> None:
@@ -47,7 +47,7 @@ async def test_one_is_redriven_resolved_and_purged(served: Served) -> None:
     assert answers[3].status == "failed"
     asked = [
         (each.action, each.id, each.value and decode(each.value))
-        for each in served.engine.received(ChangeLetter)
+        for each in served.engine.received(ChangeDeadLetter)
     ]
     assert asked == [
         ("redrive", ids[0], None),
@@ -55,7 +55,7 @@ async def test_one_is_redriven_resolved_and_purged(served: Served) -> None:
         ("resolve", ids[2], [1]),
         ("purge", ids[3], None),
     ]
-    assert served.engine.received(ChangeLetter)[1].value is not None, "null is a value"
+    assert served.engine.received(ChangeDeadLetter)[1].value is not None, "null is a value"
 
 
 async def test_many_are_meant_up_to_the_newest_at_the_first_try(served: Served) -> None:
@@ -65,10 +65,12 @@ async def test_many_are_meant_up_to_the_newest_at_the_first_try(served: Served) 
         assert (preview.matched, preview.done, len(preview.sample)) == (2, 0, 2)
         changes = await client.dead_letters.purge_all(queue="default")
         assert (changes.matched, changes.done) == (2, 2)
-    bounded = LetterFilter(queue="default", up_to=number_of(ids[-1]))
-    previews = [each.filter for each in served.engine.received(PreviewLetters)]
-    assert previews[-2:] == [LetterFilter(queue="default"), bounded]
-    assert [(each.action, each.filter) for each in served.engine.received(ChangeSome)] == [("purge", bounded)]
+    bounded = DeadLetterFilter(queue="default", up_to=number_of(ids[-1]))
+    previews = [each.filter for each in served.engine.received(PreviewDeadLetters)]
+    assert previews[-2:] == [DeadLetterFilter(queue="default"), bounded]
+    assert [(each.action, each.filter) for each in served.engine.received(ChangeDeadLetterChunk)] == [
+        ("purge", bounded)
+    ]
 
 
 async def test_an_export_has_them_all(served: Served) -> None:

@@ -7,8 +7,8 @@ import asyncio
 from aiohttp import web
 
 from tests.api_server import Served
+from thaiyyal._transport.connection import ConcurrencyWindow
 from thaiyyal.client import Client, RetrySettings
-from thaiyyal.connection import Window
 
 PATIENT = RetrySettings(attempts_max=1000, delay_first_s=0.001, delay_max_s=0.005, total_max_s=30.0)
 
@@ -98,7 +98,7 @@ async def test_without_refusals_nothing_is_held_back():
 
 
 async def test_a_wave_of_refusals_halves_the_window_once_and_success_widens_it_by_one_a_round():
-    window = Window(64)
+    window = ConcurrencyWindow(64)
     for _ in range(64):
         await window.__aenter__()
     for _ in range(64):
@@ -111,7 +111,7 @@ async def test_a_wave_of_refusals_halves_the_window_once_and_success_widens_it_b
 
 
 async def test_who_gives_up_waiting_takes_no_room():
-    window = Window(1)
+    window = ConcurrencyWindow(1)
     async with window:
         first = asyncio.create_task(window.__aenter__())
         second = asyncio.create_task(window.__aenter__())

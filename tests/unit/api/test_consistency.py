@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.coordinator.engine import Freshness, LeaderStats
+from node.coordinator.engine import LeaderStats, ReplicaFreshness
 from node.errors import Unavailable
 from tests.api_server import Served
 
@@ -20,7 +20,7 @@ async def started(served: Served) -> str:
 
 
 async def test_a_stale_read_says_how_far_its_replica_was(served: Served) -> None:
-    served.engine.freshness = lambda: Freshness(applied_index=7, age_s=0.25)
+    served.engine.freshness = lambda: ReplicaFreshness(applied_index=7, age_s=0.25)
     execution_id = await started(served)
     for path in (f"/v1/executions/{execution_id}", "/v1/executions"):
         async with served.http.get(path, params={"consistency": "stale"}) as response:

@@ -11,11 +11,10 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from node.api.access_settings import AccessSettings
-from node.api.issuer import CALLS_MAX, RENEWED_KEEP_S, DeviceCode
-from node.api.issuer import Issuer as Logins
-from node.api.jwt_tokens import JwtTokens
-from node.api.problems import ApiError
+from node.api.auth.jwt_tokens import JwtVerifier
+from node.api.auth.oidc_client import CALLS_MAX, RENEWAL_CACHE_S, DeviceCode, OidcClient
+from node.api.auth.settings import AccessSettings
+from node.api.responses.problems import ApiError
 from node.errors import Overloaded, Unavailable
 from tests.transcripts import transcribed
 from tests.unit.api.test_jwt_tokens import ISSUER, SETTINGS, Issuer, token
@@ -37,8 +36,8 @@ class Answering:
         self.now = 0.0
         self.seen: list[Mapping[str, str]] = []
         settings = replace(SETTINGS, oidc_client_id="console")
-        self.logins = Logins(
-            settings, JwtTokens(settings, fetch=Issuer().fetch), call=self.call, clock=lambda: self.now
+        self.logins = OidcClient(
+            settings, JwtVerifier(settings, fetch=Issuer().fetch), call=self.call, clock=lambda: self.now
         )
 
     async def call(
@@ -154,7 +153,7 @@ async def test_tabs_that_show_the_same_refresh_token_at_once_get_one_answer() ->
     first, second = await asyncio.gather(renew("r"), renew("r"))
     assert first == second
     assert len(issuer.seen) == 1
-    issuer.now += RENEWED_KEEP_S + 1
+    issuer.now += RENEWAL_CACHE_S + 1
     await renew("r")
     assert len(issuer.seen) == 2
 

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from node.api.issuer import Issuer, Login, Waiting
-from node.api.jwt_tokens import JwtTokens
-from node.api.problems import ApiError
+from node.api.auth.jwt_tokens import JwtVerifier
+from node.api.auth.oidc_client import DeviceLoginPending, OidcClient, OidcLogin
+from node.api.responses.problems import ApiError
 from node.errors import Unavailable
 from tests.unit.api.test_issuer import PAGE, Answering
 from tests.unit.api.test_jwt_tokens import ISSUER, SETTINGS, token
@@ -35,9 +35,9 @@ class Strict:
         self.tokens = {"id_token": token(**claims)}
         self.requests = 0
 
-    def node(self) -> Issuer:
+    def node(self) -> OidcClient:
         """Return a node that has not seen any earlier request."""
-        return Issuer(self.settings, JwtTokens(self.settings, fetch=Keys().fetch), call=self.call)
+        return OidcClient(self.settings, JwtVerifier(self.settings, fetch=Keys().fetch), call=self.call)
 
     async def call(self, url: str, form: Any = None, headers: Any = None) -> tuple[int, bytes]:
         if form is None:
@@ -108,7 +108,7 @@ async def test_another_node_finishes_a_login_whether_pkce_is_required_or_rejecte
 ) -> None:
     issuer = kind(secret_file if has_secret else None)
     code = await issuer.node().begin_device()
-    assert isinstance(await issuer.node().finish_device(code.device_code), Login)
+    assert isinstance(await issuer.node().finish_device(code.device_code), OidcLogin)
 
 
 async def test_a_device_code_without_state_is_unchanged_so_that_older_nodes_can_poll_with_it() -> None:
@@ -122,10 +122,10 @@ async def test_a_device_login_works_at_google(secret_file: Path) -> None:
     code = await issuer.node().begin_device()
     assert code.address == f"{ISSUER}/verify"
     node = issuer.node()
-    assert await node.finish_device(code.device_code) == Waiting(slow_down=False)
+    assert await node.finish_device(code.device_code) == DeviceLoginPending(slow_down=False)
     before = issuer.requests
-    assert await node.finish_device(code.device_code) == Waiting(slow_down=True)
-    assert isinstance(await node.finish_device(code.device_code), Login)
+    assert await node.finish_device(code.device_code) == DeviceLoginPending(slow_down=True)
+    assert isinstance(await node.finish_device(code.device_code), OidcLogin)
     assert issuer.requests == before + 2, "the node remembers how to send the secret"
 
 
@@ -139,7 +139,7 @@ async def test_a_fresh_login_is_refused_if_the_issuer_reused_a_session(
     issuer = kind(auth_time=time.time() - age_s)
     finish = issuer.node().finish_device((await issuer.node().begin_device(fresh=fresh)).device_code)
     if accepted:
-        assert isinstance(await finish, Login)
+        assert isinstance(await finish, OidcLogin)
     else:
         with pytest.raises(ApiError, check=lambda error: error.api_code == "login_refused"):
             await finish
@@ -167,7 +167,7 @@ async def test_every_refusal_quotes_the_issuer(request_name: str, error: str, co
         "start": issuer.logins.begin_device,
         "poll": lambda: issuer.logins.finish_device(DEVICE_CODE),
         "renew": lambda: issuer.logins.renew("refresh-1"),
-        "revoke": lambda: issuer.logins.end("refresh-1"),
+        "revoke": lambda: issuer.logins.log_out("refresh-1"),
     }
     with pytest.raises(ApiError) as refused:
         await requests[request_name]()
@@ -213,7 +213,7 @@ async def test_the_client_secret_is_also_masked_in_the_encodings_that_were_sent(
 async def test_a_token_that_is_already_invalid_counts_as_revoked() -> None:
     issuer = Answering(revocation_endpoint=f"{ISSUER}/revoke")
     issuer.answer = 400, {"error": "invalid_token"}
-    assert await issuer.logins.end("refresh-1") == (None, True)
+    assert await issuer.logins.log_out("refresh-1") == (None, True)
 
 
 async def test_a_misspelled_issuer_is_reported_with_the_right_spelling() -> None:
@@ -233,7 +233,7 @@ async def test_a_misspelled_issuer_is_reported_with_the_right_spelling() -> None
     ],
 )
 async def test_a_dot_in_a_claim_name_is_literal_or_selects_a_nested_claim(name: str, claims: Any) -> None:
-    tokens = JwtTokens(replace(SETTINGS, oidc_claim=name), fetch=Keys().fetch)
+    tokens = JwtVerifier(replace(SETTINGS, oidc_claim=name), fetch=Keys().fetch)
     assert (await tokens(token(**claims))).roles == {"*": "admin"}
 
 
@@ -243,5 +243,5 @@ async def test_google_may_name_itself_without_the_scheme() -> None:
     async def fetch(_: str) -> bytes:
         return json.dumps({"issuer": google, "jwks_uri": google, "keys": Keys().keys}).encode()
 
-    tokens = JwtTokens(replace(SETTINGS, oidc_issuer=google), fetch=fetch)
+    tokens = JwtVerifier(replace(SETTINGS, oidc_issuer=google), fetch=fetch)
     assert (await tokens(token(iss="accounts.google.com"))).subject == "jwt:anna"

@@ -14,18 +14,18 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from node.api.access_settings import AccessSettings, parse_grant
-from node.api.authentication import Forbidden, Shown, Unauthenticated, caller_of
-from node.api.jwt_tokens import (
+from node.api.auth.authentication import Forbidden, RequestCredentials, Unauthenticated, caller_of
+from node.api.auth.jwt_tokens import (
     FETCH_PAUSE_S,
-    KEYS_KEEP_S,
-    KEYS_OLD_S,
+    KEYS_CACHE_S,
+    KEYS_STALE_S_MAX,
     LEEWAY_S,
-    JwtTokens,
+    JwtVerifier,
     fetch_document,
     group_chars_max,
     groups_max,
 )
+from node.api.auth.settings import AccessSettings, parse_grant
 from node.errors import Unavailable
 from tests.transcripts import transcribed
 
@@ -59,8 +59,8 @@ class Issuer:
         self.down = False
         self.now = 0.0
         self.ahead_s = 0.0  # the clock of the node, before that of the issuer
-        self.tokens = JwtTokens(
-            SETTINGS, fetch=self.fetch, clock=lambda: self.now, wall=lambda: time.time() + self.ahead_s
+        self.tokens = JwtVerifier(
+            SETTINGS, fetch=self.fetch, clock=lambda: self.now, unix_clock=lambda: time.time() + self.ahead_s
         )
 
     async def fetch(self, url: str) -> bytes:
@@ -101,7 +101,7 @@ async def test_a_token_of_the_issuer_gives_the_highest_role_of_each_tenant(issue
 async def test_the_groups_of_a_login_go_with_its_calls_so_many_of_them_and_always_the_same(
     issuer: Issuer,
 ) -> None:
-    assert caller_of(await issuer.tokens(token()), Shown()).groups == ("all", "shop")
+    assert caller_of(await issuer.tokens(token()), RequestCredentials()).groups == ("all", "shop")
     many = ["shop", "x" * (group_chars_max + 1), *[f"g{number:03}" for number in range(groups_max + 1)]]
     groups = (await issuer.tokens(token(groups=many))).groups
     assert groups == tuple(sorted(many[2:])[:groups_max])
@@ -179,9 +179,9 @@ async def test_new_keys_are_found_and_made_up_ones_cost_the_issuer_nothing(issue
 async def test_an_issuer_that_is_down_for_a_while_keeps_nobody_out(issuer: Issuer) -> None:
     await issuer.tokens(token())
     issuer.down = True
-    issuer.now += KEYS_KEEP_S + 1
+    issuer.now += KEYS_CACHE_S + 1
     assert (await issuer.tokens(token(sub="ben"))).subject == "jwt:ben"
-    issuer.now += KEYS_OLD_S
+    issuer.now += KEYS_STALE_S_MAX
     with pytest.raises(Unavailable):
         await issuer.tokens(token(sub="cleo"))
 
@@ -204,7 +204,7 @@ async def test_while_the_issuer_is_down_from_the_start_nobody_is_told_that_his_t
 async def test_keys_that_are_too_old_count_for_nobody_until_the_issuer_answers(issuer: Issuer) -> None:
     await issuer.tokens(token())
     issuer.down = True
-    issuer.now += KEYS_OLD_S + 1
+    issuer.now += KEYS_STALE_S_MAX + 1
     for name in ("ben", "cleo"):  # also for who comes while the issuer is not asked again
         with pytest.raises(Unavailable):
             await issuer.tokens(token(sub=name))

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from node.api.problems import ApiError
-from node.coordinator.state.asked import WAITING
+from node.api.responses.problems import ApiError
+from node.coordinator.state.executions.approval_request import WAITING
 from node.errors import NotFound, RequestInvalid
-from node.features.links import answering
-from node.features.links.form import Filled, Stored
+from node.features.approvals.signed_links import approval_page
+from node.features.approvals.signed_links.form import ApprovalFormData, UploadedFormFile
 from tests.transcripts import transcribed
 
 
@@ -19,11 +19,11 @@ from tests.transcripts import transcribed
 async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
     monkeypatch: pytest.MonkeyPatch, is_browser: bool
 ) -> None:
-    def stored(name: bytes) -> Stored:
+    def stored(name: bytes) -> UploadedFormFile:
         reference: Any = SimpleNamespace(hash=name, encoded=lambda: b"\xc0")
-        return Stored(reference, "scan.pdf", "proof")
+        return UploadedFormFile(reference, "scan.pdf", "proof")
 
-    filled = Filled(files={"old": stored(b"old"), "new": stored(b"new")})
+    filled = ApprovalFormData(files={"old": stored(b"old"), "new": stored(b"new")})
     view: Any = SimpleNamespace(status=WAITING, form=b"{}", choices=(), link=True, since=1.0, tenant="acme")
     view.__dict__.update(execution_id="e", signal="approval:boss", step="boss", path=())
 
@@ -40,17 +40,19 @@ async def test_a_file_that_is_not_kept_any_more_has_to_be_chosen_again(
         if name == b"old":
             raise NotFound("not stored")
 
-    async def page(call: Any, view: Any, filled: Filled, faults: dict[str, str]) -> Any:
+    async def page(call: Any, view: Any, filled: ApprovalFormData, faults: dict[str, str]) -> Any:
         return list(filled.files), faults
 
-    monkeypatch.setattr(answering, "_posted", posted)
-    monkeypatch.setattr(answering, "asked", asked)
-    monkeypatch.setattr(answering, "_page", page)
-    monkeypatch.setattr(answering.pages, "is_for_browser", lambda call: is_browser)
+    monkeypatch.setattr(approval_page, "_read_submission", posted)
+    monkeypatch.setattr(approval_page, "find_approval", asked)
+    monkeypatch.setattr(approval_page, "_page", page)
+    monkeypatch.setattr(approval_page.pages, "is_for_browser", lambda call: is_browser)
     node = SimpleNamespace(payloads=SimpleNamespace(look=look))
-    call: Any = SimpleNamespace(ask=ask, node=node, parameters={"id": "e", "signal": "boss", "token": "t"})
+    call: Any = SimpleNamespace(
+        call_leader=ask, node=node, parameters={"id": "e", "signal": "boss", "token": "t"}
+    )
     if is_browser:
-        assert await answering.answer(call, view) == (["new"], {"old": transcribed()})
+        assert await approval_page.submit_response(call, view) == (["new"], {"old": transcribed()})
     else:
         with pytest.raises(ApiError, check=transcribed("old")):
-            await answering.answer(call, view)
+            await approval_page.submit_response(call, view)

@@ -9,11 +9,11 @@ import jsonschema
 import pytest
 
 from node import errors
-from node.api.problems import CATALOGUE
+from node.api.responses.problems import CATALOGUE
 from node.coordinator.compiler import language_compiler
 from node.coordinator.operations import BreakerView
 from node.errors import ThaiyyalError
-from node.features.queues.questions import ForceBreaker, ListBreakers
+from node.features.queues.queries import ForceBreakerState, ListBreakers
 from tests.api_server import HOLD, Served
 from tests.features.executions.test_api import get, post
 
@@ -142,7 +142,7 @@ async def test_real_answers_keep_to_their_schemas(
     await post(served, "/v1/workflows", {"id": "w", "workflow": NUMBER})
     start = {"workflow": HOLD} if path.endswith("/why") else {"workflow": NUMBER, "wait_s": 60}
     _, started = await post(served, "/v1/executions", start)
-    served.engine.responses = dict.fromkeys((ListBreakers, ForceBreaker), lambda _: [BREAKER])
+    served.engine.responses = dict.fromkeys((ListBreakers, ForceBreakerState), lambda _: [BREAKER])
     whole = await document(served)
     async with served.http.request(method, path.replace("ID", started["id"]), json=body) as response:
         content = await response.read()

@@ -6,8 +6,16 @@ import itertools
 
 import pytest
 
+from node.authorization.permissions import (
+    PERMISSION_REQUIREMENTS,
+    POLICY_ONLY,
+    ROLES,
+    Permission,
+    list_permissions,
+    permits,
+    role_in,
+)
 from node.caller import Caller
-from node.rights.permissions import BY_RULE, ROLES, RULES, Permission, permits, permitted, role_in
 
 
 def caller(role: str, *, everywhere: bool = False) -> Caller:
@@ -15,13 +23,13 @@ def caller(role: str, *, everywhere: bool = False) -> Caller:
 
 
 def test_every_permission_has_its_rule() -> None:
-    assert set(RULES) == set(Permission)
-    assert all(rule.role in (None, BY_RULE, *ROLES) for rule in RULES.values())
+    assert set(PERMISSION_REQUIREMENTS) == set(Permission)
+    assert all(rule.role in (None, POLICY_ONLY, *ROLES) for rule in PERMISSION_REQUIREMENTS.values())
 
 
 @pytest.mark.parametrize("everywhere", [False, True])
 def test_each_role_may_do_what_those_below_it_may_and_more(everywhere: bool) -> None:
-    allowed = [set(permitted(caller(role, everywhere=everywhere))) for role in ROLES]
+    allowed = [set(list_permissions(caller(role, everywhere=everywhere))) for role in ROLES]
     assert all(lower < higher for lower, higher in itertools.pairwise(allowed))
 
 

@@ -6,28 +6,34 @@ import asyncio
 
 from msgspec.structs import replace
 
-from node.api.presence import KNOWN_MAX, VISIT_S, Presence
+from node.api.audit.activity import LOGIN_RECORD_INTERVAL_S, TRACKED_MAX, CallerActivityRecorder
 from node.caller import Caller
-from node.coordinator.state.audit_records import Reported
+from node.coordinator.state.audit.audit_records import ReportedCall
 
 ANN = Caller("token:1 (ann)", "shop", "admin", "token", "127.0.0.1", "r1")
-READ = Reported(ANN.as_logged(), "listAudit", "", "done")
+READ = ReportedCall(ANN.as_logged(), "listAudit", "", "done")
 
 
 def test_a_caller_is_told_once_an_hour_from_each_address_and_nobody_is_not():
-    told: list[Reported] = []
-    presence = Presence(told.append)
-    for now, address in (0.0, "a"), (1.0, "a"), (2.0, "b"), (VISIT_S - 1, "a"), (VISIT_S, "a"):
-        presence.visit(replace(ANN, address=address), now)
-    presence.visit(Caller("anonymous", "default", "admin", "none"), 0.0)
+    told: list[ReportedCall] = []
+    presence = CallerActivityRecorder(told.append)
+    for now, address in (
+        (0.0, "a"),
+        (1.0, "a"),
+        (2.0, "b"),
+        (LOGIN_RECORD_INTERVAL_S - 1, "a"),
+        (LOGIN_RECORD_INTERVAL_S, "a"),
+    ):
+        presence.record_login(replace(ANN, address=address), now)
+    presence.record_login(Caller("anonymous", "default", "admin", "none"), 0.0)
     assert [(each.action, each.caller.address) for each in told] == [("useLogin", each) for each in "aba"]
 
 
 async def test_the_first_read_is_told_at_once_and_equal_ones_share_a_record():
-    told: asyncio.Queue[Reported] = asyncio.Queue()
-    presence = Presence(told.put_nowait, count_s=0.0)
+    told: asyncio.Queue[ReportedCall] = asyncio.Queue()
+    presence = CallerActivityRecorder(told.put_nowait, count_s=0.0)
     for _ in range(100):
-        presence.read(READ)
+        presence.record_read(READ)
     assert (told.get_nowait(), told.empty()) == (READ, True)
     counted = await told.get()
     assert (counted.count, counted.caller.request_id) == (99, "")
@@ -36,11 +42,11 @@ async def test_the_first_read_is_told_at_once_and_equal_ones_share_a_record():
 
 
 async def test_no_read_is_lost_when_there_are_too_many_readers_or_the_server_stops():
-    told: list[Reported] = []
-    presence = Presence(told.append)
-    for number in range(KNOWN_MAX + 1):
+    told: list[ReportedCall] = []
+    presence = CallerActivityRecorder(told.append)
+    for number in range(TRACKED_MAX + 1):
         for _ in range(3):
-            presence.read(replace(READ, target=str(number)))
-    assert len(told) == 2 * KNOWN_MAX + 1
+            presence.record_read(replace(READ, target=str(number)))
+    assert len(told) == 2 * TRACKED_MAX + 1
     presence.close()
-    assert sum(each.count for each in told) == 3 * (KNOWN_MAX + 1)
+    assert sum(each.count for each in told) == 3 * (TRACKED_MAX + 1)

@@ -17,11 +17,11 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as text_families
 from yarl import URL
 
-from node.api.authentication import Authenticator
-from node.api.connections import reason_of
-from node.api.local_access import LocalCredential
-from node.api.origins import origin_of
-from node.api.server import READ_AT_ONCE_BYTES_MAX, ApiSettings
+from node.api.auth.authentication import Authenticator
+from node.api.auth.local_access import LocalCredential
+from node.api.auth.origins import normalize_origin
+from node.api.connections import describe_http_error
+from node.api.server import INLINE_DECODE_BYTES_MAX, ApiSettings
 from tests.api_server import HOLD, Served, serve
 from tests.embedded_node import Tenant
 from tests.transcripts import transcribed
@@ -248,11 +248,11 @@ async def test_big_bodies_are_read_one_at_a_time_also_when_a_client_leaves(serve
         begun.set()
         has_met.append(other_begun.wait(0.1))
 
-    reading = asyncio.create_task(served.api.decode(READ_AT_ONCE_BYTES_MAX + 1, read))
+    reading = asyncio.create_task(served.api.decode(INLINE_DECODE_BYTES_MAX + 1, read))
     await until(begun.is_set)
     reading.cancel()
     await asyncio.wait([reading])
-    await served.api.decode(READ_AT_ONCE_BYTES_MAX + 1, other_begun.set)
+    await served.api.decode(INLINE_DECODE_BYTES_MAX + 1, other_begun.set)
     assert has_met == [False]
 
 
@@ -301,7 +301,7 @@ GET = b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"
 
 def test_a_broken_transfer_of_any_length_is_told_at_once() -> None:
     """aiohttp's parser in Python puts the line of a chunk into the error; a search through all of it took minutes."""
-    assert reason_of(TransferEncodingError(" " * 100_000)) == "not HTTP"
+    assert describe_http_error(TransferEncodingError(" " * 100_000)) == "not HTTP"
 
 
 @pytest.mark.parametrize(
@@ -420,7 +420,7 @@ def test_a_public_url_is_the_root_of_a_server(url: str) -> None:
     with pytest.raises(
         ValueError, check=(lambda error: "Port" in str(error)) if url == "https://x:y" else transcribed()
     ):
-        origin_of(url)
+        normalize_origin(url)
 
 
 async def test_answers_have_a_date(served: Served) -> None:
@@ -471,7 +471,7 @@ async def test_readiness_follows_the_node_and_liveness_does_not(
 ) -> None:
     async with served.http.get("/readyz") as response:
         assert response.status == 200
-    monkeypatch.setattr("node.process.peer.lacks", lambda _: "applying the log: 10 of 20")
+    monkeypatch.setattr("node.process.peer.why_not_ready", lambda _: "applying the log: 10 of 20")
     for path, status in (("/readyz", 503), ("/healthz", 200), ("/health", 503), ("/health/live", 200)):
         async with served.http.get(path) as response:
             assert response.status == status

@@ -5,10 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from node.api import short_ids
-from node.api.questions import ListExecutions
-from node.coordinator.engine import Page
-from node.features.dead_letters.questions import ChangeSome, GroupLetters, ListLetters, PreviewLetters
+from node.api.requests import short_ids
+from node.api.shared.queries import ListExecutions
+from node.coordinator.engine import ExecutionPage
+from node.features.dead_letters.queries import (
+    ChangeDeadLetterChunk,
+    GroupDeadLetters,
+    ListDeadLetters,
+    PreviewDeadLetters,
+)
 from tests.api_server import HOLD, Served
 from tests.features.executions.test_api import get, post
 from tests.features.steering.test_signals import started as start_one
@@ -38,7 +43,7 @@ async def test_dead_letters_of_an_execution_are_found_and_changed_by_a_part_of_i
     async with served.http.get(f"/v1/dead-letters:export?execution={id[-8:]}") as export:
         assert export.status == 200
     assert (await post(served, "/v1/dead-letters:purge", {"execution": id[-8:]}))[0] == 200
-    for kind in (ListLetters, GroupLetters, PreviewLetters, ChangeSome):
+    for kind in (ListDeadLetters, GroupDeadLetters, PreviewDeadLetters, ChangeDeadLetterChunk):
         assert {each.filter.execution for each in served.engine.received(kind)} == {id}
     status, problem = await get(served, "/v1/dead-letters?execution=ffffffff")
     assert (status, problem["code"]) == (404, "not_found")
@@ -64,8 +69,8 @@ async def test_a_search_that_ended_at_its_bound_is_sure_of_long_ends_only(
     newest = max(await started(served, 3))  # of one millisecond any may be the last
     monkeypatch.setattr(short_ids, "pages_max", 1)
 
-    async def one_at_a_time(asked: ListExecutions) -> Page:
-        page: Page = await served.engine.real.ask(replace(asked, text=None, limit=1))
+    async def one_at_a_time(asked: ListExecutions) -> ExecutionPage:
+        page: ExecutionPage = await served.engine.real.call_leader(replace(asked, text=None, limit=1))
         assert page.cursor is not None
         return page
 

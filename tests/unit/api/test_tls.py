@@ -16,12 +16,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from node.api.access_settings import AccessSettings
-from node.api.authentication import Authenticator
-from node.api.local_access import LocalCredential
-from node.api.tls import ApiTls, ApiTlsInvalid, grants_of_certificate
-from node.identity.authority import Authority, hosts_of, make_key_and_csr
-from node.identity.identity import Identity
+from node.api.auth.authentication import Authenticator
+from node.api.auth.local_access import LocalCredential
+from node.api.auth.settings import AccessSettings
+from node.api.tls import ApiTls, ApiTlsInvalid, identity_of_certificate
+from node.identity.authority import CertificateAuthority, hosts_of, make_key_and_csr
+from node.identity.identity import NodeIdentity
 from tests.api_server import Served, serve
 from tests.embedded_node import Tenant
 from tests.transcripts import transcribed
@@ -32,10 +32,10 @@ class Node:
     """The identity of a node, with a certificate that can be renewed."""
 
     def __init__(self) -> None:
-        self.authority = Authority.found("c")
-        self.identity = self.renewed(Identity("n1", "c", self.authority.ca_cert, b"", b"", (b"k" * 32,)))
+        self.authority = CertificateAuthority.create("c")
+        self.identity = self.renewed(NodeIdentity("n1", "c", self.authority.ca_cert, b"", b"", (b"k" * 32,)))
 
-    def renewed(self, identity: Identity) -> Identity:
+    def renewed(self, identity: NodeIdentity) -> NodeIdentity:
         key, csr = make_key_and_csr("n1")
         certificate = self.authority.sign(csr, "n1", role="voter", hosts=hosts_of("hostA:7411"))
         return replace(identity, node_key=key, node_cert=certificate)
@@ -157,7 +157,7 @@ async def test_a_client_certificate_says_who_comes(
     }
     ca, certificate, key = client_certificate(tmp_path, subject)
     tls = ApiTls(AccessSettings(tls=True, client_ca=ca), lambda: node.identity)
-    authenticator = Authenticator(certificate=grants_of_certificate)
+    authenticator = Authenticator(certificate=identity_of_certificate)
     async with serve(tenant, tls=tls.context, authenticator=authenticator) as served:
         known = trusting(node.authority.ca_cert, client=(certificate, key))
         async with served.http.get("/v1/whoami", ssl=known) as response:
@@ -183,7 +183,7 @@ async def test_a_client_certificate_of_another_ca_of_the_same_name_lets_nobody_i
     ca, _, _ = client_certificate(tmp_path, subject)
     _, certificate, key = client_certificate(tmp_path / "other", subject)
     tls = ApiTls(AccessSettings(tls=True, client_ca=ca), lambda: node.identity)
-    authenticator = Authenticator(certificate=grants_of_certificate)
+    authenticator = Authenticator(certificate=identity_of_certificate)
     async with serve(tenant, tls=tls.context, authenticator=authenticator) as served:
         with pytest.raises(aiohttp.ClientError):
             await served.http.get(
@@ -218,6 +218,6 @@ def test_settings_that_contradict_each_other_are_refused(host: str, settings: Ac
 
 
 def test_the_api_speaks_tls_wherever_others_can_listen() -> None:
-    assert AccessSettings().speaks_tls("0.0.0.0")
-    assert not AccessSettings().speaks_tls("127.0.0.1")
-    assert not AccessSettings(insecure=True).speaks_tls("0.0.0.0")
+    assert AccessSettings().uses_tls("0.0.0.0")
+    assert not AccessSettings().uses_tls("127.0.0.1")
+    assert not AccessSettings(insecure=True).uses_tls("0.0.0.0")

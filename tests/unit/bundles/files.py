@@ -6,30 +6,30 @@ import io
 import json
 import zipfile
 
-from node.bundles.bundle import Bundle
-from node.coordinator.replay.process.messages import Language
-from node.coordinator.replay.source import Source
+from node.coordinator.replay.process.messages import LanguageEnvironment
+from node.coordinator.replay.source import RecordingSource
 from node.coordinator.run import commands as c
-from node.coordinator.state.recordings import parts_of
+from node.coordinator.state.executions.recordings import parts_of
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.tables import encode
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.language.steps.base import HttpResponse, Settings
 from node.worker.settings import language_settings_to_plain
 from tests import bundles_rig
 from tests.marked import flow, step
 from tests.unit.moments.scene import Answers, Scene
-from workflow.steps.base import HttpResponse, Settings
 
 
 def bundle_of(witness, id="x", **more):
     """With all other executions that it has seen."""
     sources = {
-        x.id: Source(
+        x.id: RecordingSource(
             encode_execution(x), encode(definition.plan), definition.payload, parts_of(witness.moved[number])
         )
         for number, (x, definition) in witness.latest.items()
     }
-    language = Language(language_settings_to_plain(Settings()) | {"allowed_domains": []}, {}, [])
-    return Bundle(id=id, sources=sources, language=language, version="0.19.0", made_at=1.8e9, **more)
+    language = LanguageEnvironment(language_settings_to_plain(Settings()) | {"allowed_domains": []}, {}, [])
+    return DebugBundle(id=id, sources=sources, language=language, version="0.19.0", made_at=1.8e9, **more)
 
 
 async def order(**inputs):
@@ -76,7 +76,10 @@ def eventful():
             (10, lambda run: run.operate(c.Pause)),
             (20, lambda run: run.operate(c.Resume)),
             (60, lambda run: run.signal("paid", {"$time": "by a user"})),
-            (600, lambda run: run.do(c.RedriveLetters(run.letters(), bundles_rig.encoded("edited")))),
+            (
+                600,
+                lambda run: run.do(c.RedriveDeadLettersCommand(run.letters(), bundles_rig.encoded("edited"))),
+            ),
         ],
     )
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from node.bundles.reading import ReadingOfBundle
-from node.coordinator.replay.moment import ShowMoment
-from node.coordinator.replay.origins.job import FindOrigin
-from node.coordinator.replay.sight import Sight
+from node.coordinator.replay.inspector import ExecutionInspector
+from node.coordinator.replay.lineage.job import LineageJob
+from node.coordinator.replay.state_at_event import StateAtEventJob
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
 
 
 def step_through(bundle, *, every=1, reading=None):
     """Each execution is exact to its last event. `every`: so many events apart, moments are shown."""
-    reading, seen = reading or ReadingOfBundle(bundle), []
+    reading, seen = reading or BundleRecordingReader(bundle), []
     for id in bundle.sources:
         timeline = reading.timeline(id)
         assert (timeline.exact_until, timeline.last) == (None, len(timeline.events)), id
@@ -22,14 +22,14 @@ def step_through(bundle, *, every=1, reading=None):
 
 
 def _shown(reading, id, event):
-    moment, sight = ShowMoment(id, event.seq).answer(reading), Sight(reading, id)
+    moment, sight = StateAtEventJob(id, event.seq).execute(reading), ExecutionInspector(reading, id)
     steps = [(each.id, each.path, each.status) for each in moment.view.steps]
     seen = [event.seq, moment.view.status, steps, [*moment.view.node_results], moment.rounds, moment.unknown]
-    place = sight.place(event.seq, None, None)
+    place = sight.position(event.seq, None, None)
     if event.type == "step_completed" and place.step and sight.plan(place) is not None:
-        values = ShowMoment(id, event.seq, None, place.step).answer(reading).step_values
+        values = StateAtEventJob(id, event.seq, None, place.step).execute(reading).step_values
         seen += [sight.sources(place), values.gave is None, len(sight.shared(place).state.variables)]
         if values.gave is not None:
-            [first, *_] = FindOrigin(id, f'node["{place.step}"]', event.seq).answer(reading).lines
-            assert first.value is None or reading.opened(first.value) == reading.opened(values.gave)
+            [first, *_] = LineageJob(id, f'node["{place.step}"]', event.seq).execute(reading).lines
+            assert first.value is None or reading.decrypt(first.value) == reading.decrypt(values.gave)
     return seen

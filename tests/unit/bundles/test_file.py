@@ -14,13 +14,25 @@ import msgpack
 import pytest
 from msgspec.structs import replace
 
-from node.bundles import notation, reading, texts
-from node.bundles.file import packed, unpacked, with_logs
-from node.bundles.reading import ReadingOfBundle
-from node.coordinator.replay.evaluating import Evaluate
-from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.replay.evaluation import EvaluateJob
+from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import Conflict, NotFound
+from node.features.debugging.bundles.format import json_text, reader, value_json
+from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle, with_logs
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.language import codec
+from node.language.packages.pins import pins_in
+from node.language.values import (
+    Bytes,
+    Int64,
+    JsonNumber,
+    MapSlice,
+    NilSlice,
+    SliceMap,
+    StringPtr,
+    StringSlice,
+)
 from tests import bundles_rig
 from tests.features.migrations.test_every_moment import agreeing, drawn, valid
 from tests.marked import flow, step
@@ -28,9 +40,6 @@ from tests.transcripts import transcribed
 from tests.unit.bundles.files import bundle_of, changed, eventful, order, unzipped, zip_of
 from tests.unit.coordinator.test_recording import wander
 from tests.unit.moments.scene import Answers, Scene, plain
-from workflow import codec
-from workflow.packages.pins import pins_in
-from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, SliceMap, StringPtr, StringSlice
 
 IS_SOAK = bool(os.environ.get("THAIYYAL_SOAK"))
 WRITTEN = [
@@ -59,15 +68,17 @@ WRITTEN = [
 @pytest.fixture(scope="module")
 def bundle():
     made = eventful()
-    return replace(made, language=unpacked(packed(made)).language)  # a tuple of it is a list afterwards
+    return replace(
+        made, language=unpack_bundle(pack_bundle(made)).language
+    )  # a tuple of it is a list afterwards
 
 
 @pytest.mark.parametrize(("value", "written"), WRITTEN, ids=str)
 def test_each_kind_of_value_stands_as_json_and_comes_back_byte_for_byte(value, written):
     encoded = codec.encode(value)
-    text = json.dumps(notation.written(encoded), allow_nan=False)
+    text = json.dumps(value_json.encoded_to_json(encoded), allow_nan=False)
     assert text == json.dumps(written)
-    assert notation.read(json.loads(text)) == encoded
+    assert value_json.json_to_encoded(json.loads(text)) == encoded
 
 
 @pytest.mark.parametrize("around", [lambda inner: [inner], lambda inner: {"$a": inner}])
@@ -76,7 +87,7 @@ def test_the_deepest_value_that_a_step_may_give_is_packed_and_opened(bundle, aro
     for _ in range(codec.depth_max):
         value = around(value)
     deep = with_inputs(bundle, codec.encode(value))
-    assert unpacked(packed(deep)) == deep
+    assert unpack_bundle(pack_bundle(deep)) == deep
 
 
 def with_inputs(bundle, encoded):
@@ -87,19 +98,19 @@ def with_inputs(bundle, encoded):
 
 def test_what_cannot_be_read_by_a_person_is_not_packed(bundle):
     with pytest.raises(Conflict, check=transcribed()):
-        packed(with_inputs(bundle, msgpack.packb({"iban": msgpack.ExtType(99, b"hidden")})))
+        pack_bundle(with_inputs(bundle, msgpack.packb({"iban": msgpack.ExtType(99, b"hidden")})))
 
 
 def test_all_that_a_bundle_has_comes_back(bundle):
     logs = {bundle.id: [{"step": "stamp", "message": "hello"}]}
     whole = replace(bundle, values=("node.price",), masked=("[payment]",), left_out={"c": "gone"}, logs=logs)
     assert len(whole.sources) == 2
-    assert unpacked(packed(whole)) == whole
-    assert unpacked(with_logs(packed(bundle), logs)) == replace(bundle, logs=logs)
+    assert unpack_bundle(pack_bundle(whole)) == whole
+    assert unpack_bundle(with_logs(pack_bundle(bundle), logs)) == replace(bundle, logs=logs)
 
 
 def test_whoever_unzips_it_reads_its_values_by_the_ids_of_their_steps(bundle):
-    data = packed(bundle)
+    data = pack_bundle(bundle)
     files = {name: json.loads(content) for name, content in unzipped(data).items()}
     assert list(files) == [
         *("versions.json", "definition.json", "recording.json", "events.json"),
@@ -120,7 +131,7 @@ def test_whoever_unzips_it_reads_its_values_by_the_ids_of_their_steps(bundle):
 def test_whatever_happens_to_executions_their_sources_come_back_byte_for_byte(seed):
     witness = wander(seed).witness
     bundle = bundle_of(witness, next(iter(witness.latest.values()))[0].id)
-    assert unpacked(packed(bundle)) == bundle
+    assert unpack_bundle(pack_bundle(bundle)) == bundle
 
 
 @pytest.mark.parametrize("seed", range(100 if IS_SOAK else 3))
@@ -137,7 +148,7 @@ async def test_so_do_those_that_have_migrated_and_their_forks(seed):
     if seed % 2:
         scene.fork(rng.randint(3, len(scene.events())))
     bundle = bundle_of(scene.witness)
-    assert unpacked(packed(bundle)) == bundle
+    assert unpack_bundle(pack_bundle(bundle)) == bundle
 
 
 def test_a_long_recording_has_a_line_for_each_move():
@@ -148,8 +159,8 @@ def test_a_long_recording_has_a_line_for_each_move():
         edges="all>each each.item>twice",
     )
     long = bundles_rig.bundle_of(loop)
-    assert 300 < unzipped(packed(long))["recording.json"].count(b"\n") < 320
-    assert unpacked(packed(long)).sources == long.sources
+    assert 300 < unzipped(pack_bundle(long))["recording.json"].count(b"\n") < 320
+    assert unpack_bundle(pack_bundle(long)).sources == long.sources
 
 
 def in_finder(files):
@@ -177,7 +188,7 @@ HANDLED = {
 def test_one_that_was_unzipped_saved_and_zipped_again_is_the_same(bundle, how):
     greeting = bundles_rig.bundle_of(flow(step("a", "expression", expression="'grüß'")))
     for each in (bundle, greeting):
-        again = unpacked(zip_of(HANDLED[how](unzipped(packed(each))), zipfile.ZIP_STORED))
+        again = unpack_bundle(zip_of(HANDLED[how](unzipped(pack_bundle(each))), zipfile.ZIP_STORED))
         assert (again.sources, again.edited) == (each.sources, ())
 
 
@@ -185,54 +196,58 @@ def test_one_whose_names_were_put_in_another_order_shows_all_its_events():
     steps = [step(f"s{at}", "expression", expression="1") for at in range(12)]
     edges = "all>each each.item>s0 " + " ".join(f"s{at}>s{at + 1}" for at in range(11))
     loop = flow(step("all", "expression", expression="[1]"), step("each", "for_each"), *steps, edges=edges)
-    files = unzipped(packed(bundles_rig.bundle_of(loop)))
+    files = unzipped(pack_bundle(bundles_rig.bundle_of(loop)))
     files["events.json"] = json.dumps(json.loads(files["events.json"]), sort_keys=True)
-    timeline = ReadingOfBundle(unpacked(zip_of(files))).timeline(bundles_rig.ID)
+    timeline = BundleRecordingReader(unpack_bundle(zip_of(files))).timeline(bundles_rig.ID)
     assert (timeline.exact_until, timeline.last) == (None, len(timeline.events))
 
 
 @pytest.mark.parametrize("checksum_fits", [True, False])
 def test_a_definition_keeps_its_packages_through_an_editor(checksum_fits):
     payload = b'{ "packages":{"thaiyyal-mail":"1.0.0"},"nodes":[]}'
-    text = json.dumps(json.loads(texts.definition_text(payload)), indent=4).encode()
-    checksum = texts.crc32(payload) if checksum_fits else 0
-    found = texts.definition_in("definition.json", text, checksum, texts.Memory(), has_packages=True)
+    text = json.dumps(json.loads(json_text.format_definition(payload)), indent=4).encode()
+    checksum = json_text.crc32(payload) if checksum_fits else 0
+    found = json_text.parse_definition(
+        "definition.json", text, checksum, json_text.ParseMemoryBudget(), has_packages=True
+    )
     assert (found, pins_in(found)) == (payload, ("thaiyyal-mail==1.0.0",))
 
 
 async def test_a_value_that_somebody_has_blacked_out_shows_so_and_the_file_says_that_it_was_changed():
-    data = packed(bundle_of((await order()).witness))
+    data = pack_bundle(bundle_of((await order()).witness))
     data = changed(
         data, "recording.json", lambda it: it["record"]["outputs"]["5 charge"].update(receipt="XXX")
     )
     data = changed(data, "definition.json", lambda it: it["nodes"][5]["data"].update(url="http://hidden"))
-    edited = unpacked(data)
+    edited = unpack_bundle(data)
     assert set(edited.edited) == {"definition.json", "recording.json"}
-    assert plain(Evaluate("x", "node.charge.receipt").answer(ReadingOfBundle(edited)).value) == "XXX"
+    assert (
+        plain(EvaluateJob("x", "node.charge.receipt").execute(BundleRecordingReader(edited)).value) == "XXX"
+    )
 
 
 async def test_each_moment_of_a_file_is_that_of_its_execution():
     scene = await order()
-    of_file = ReadingOfBundle(unpacked(packed(bundle_of(scene.witness))))
+    of_file = BundleRecordingReader(unpack_bundle(pack_bundle(bundle_of(scene.witness))))
     for event in scene.events():
-        assert ShowMoment("x", event.seq, None, event.step).answer(of_file) == scene.at(
+        assert StateAtEventJob("x", event.seq, None, event.step).execute(of_file) == scene.at(
             event.seq, step=event.step
         )
 
 
 def test_a_child_that_is_left_out_is_not_found_with_the_reason(bundle):
-    lacking = ReadingOfBundle(replace(bundle, left_out={"c": "it is kept no longer"}))
+    lacking = BundleRecordingReader(replace(bundle, left_out={"c": "it is kept no longer"}))
     with pytest.raises(NotFound, check=transcribed("c")):
         lacking.timeline("c")
 
 
 def test_a_definition_is_compiled_once_for_many_bundles_but_anew_for_another_language(bundle, monkeypatch):
-    monkeypatch.setattr(reading, "plans_max", 2)
-    monkeypatch.setattr(reading, "_plans", type(reading._plans)())
+    monkeypatch.setattr(reader, "plans_max", 2)
+    monkeypatch.setattr(reader, "_plans", type(reader._plans)())
     payload = bundle.sources[bundle.id].payload
-    first = ReadingOfBundle(bundle).plan(payload)
-    assert ReadingOfBundle(unpacked(packed(bundle))).plan(payload) is first
+    first = BundleRecordingReader(bundle).plan(payload)
+    assert BundleRecordingReader(unpack_bundle(pack_bundle(bundle))).plan(payload) is first
     for most in (1, 2):
         language = replace(bundle.language, settings={"max_variables": most})
-        assert ReadingOfBundle(replace(bundle, language=language)).plan(payload) is not first
-    assert ReadingOfBundle(bundle).plan(payload) is not first
+        assert BundleRecordingReader(replace(bundle, language=language)).plan(payload) is not first
+    assert BundleRecordingReader(bundle).plan(payload) is not first

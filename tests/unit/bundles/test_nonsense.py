@@ -11,14 +11,14 @@ import random
 import click
 import pytest
 
-from cli.debug import of_bundle
-from cli.debug.answers import answered
-from cli.debug.orders import CannotDo, order_of
-from cli.debug.places import Place
-from cli.debug.recorded import ask_about
-from cli.debug.stepper import Stepper
-from node.bundles.file import BundleInvalid, packed, unpacked
-from node.bundles.reading import ReadingOfBundle
+from cli.debugging.time_travel import bundle_client
+from cli.debugging.time_travel.bundle_responses import handle_request
+from cli.debugging.time_travel.command_parser import DebugCommandError, parse_command
+from cli.debugging.time_travel.data_source import query_source
+from cli.debugging.time_travel.navigation import DebuggerPosition
+from cli.debugging.time_travel.stepper import Stepper
+from node.features.debugging.bundles.format.file import BundleInvalid, pack_bundle, unpack_bundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from tests.unit.bundles.files import eventful, unzipped, zip_of
 from thaiyyal.client import ApiError
 
@@ -56,10 +56,10 @@ class InThisProcess:
     """In the place of the process of a bundle."""
 
     def __init__(self, bundle, sources):
-        self._reading = ReadingOfBundle(bundle, sources)
+        self._reading = BundleRecordingReader(bundle, sources)
 
-    async def ask(self, request):
-        return answered(self._reading, request)
+    async def send_request(self, request):
+        return handle_request(self._reading, request)
 
 
 def places_in(document):
@@ -94,27 +94,27 @@ def spoiled(files, rng):
 
 def shown(bundle):
     """What `debug` would print of it."""
-    recorded, lines = of_bundle.OfBundle(bundle), []
+    recorded, lines = bundle_client.BundleClient(bundle), []
 
     async def step_through(recorded):
-        stepper = Stepper(Place(bundle.id), await recorded.at(bundle.id))
+        stepper = Stepper(DebuggerPosition(bundle.id), await recorded.at(bundle.id))
         lines.extend(await stepper.heading(recorded))
         for order in ORDERS.split("|"):
-            with contextlib.suppress(ApiError, CannotDo):
-                lines.extend((await stepper.follow(recorded, order_of(order))).lines)
+            with contextlib.suppress(ApiError, DebugCommandError):
+                lines.extend((await stepper.execute(recorded, parse_command(order))).lines)
 
     with contextlib.suppress(ApiError, click.ClickException):
-        ask_about([], recorded, step_through)
+        query_source([], recorded, step_through)
     return lines
 
 
 @pytest.mark.parametrize("seed", range(30 if IS_SOAK else 1))
 def test_nonsense_in_a_well_formed_file_is_refused_or_shown_and_steers_no_terminal(seed, monkeypatch):
-    monkeypatch.setattr(of_bundle, "Computing", InThisProcess)
-    rng, files, outcomes = random.Random(seed), unzipped(packed(eventful())), set()
+    monkeypatch.setattr(bundle_client, "BundleProcess", InThisProcess)
+    rng, files, outcomes = random.Random(seed), unzipped(pack_bundle(eventful())), set()
     for _ in range(100):
         try:
-            lines = shown(unpacked(zip_of(spoiled(files, rng))))
+            lines = shown(unpack_bundle(zip_of(spoiled(files, rng))))
             outcomes.add("shown" if lines else "opened")
         except BundleInvalid as error:
             lines = [error.message]
@@ -125,8 +125,8 @@ def test_nonsense_in_a_well_formed_file_is_refused_or_shown_and_steers_no_termin
 
 @pytest.mark.parametrize("seed", range(20 if IS_SOAK else 1))
 def test_a_damaged_zip_is_refused_with_a_reason_or_is_the_same(seed):
-    rng, data = random.Random(seed), packed(eventful())
-    whole, refused = unpacked(data), 0
+    rng, data = random.Random(seed), pack_bundle(eventful())
+    whole, refused = unpack_bundle(data), 0
     for _ in range(500):
         damaged = bytearray(data)
         at = rng.choice([rng.randrange(len(data)), rng.randrange(len(data) - 520, len(data))])
@@ -134,7 +134,7 @@ def test_a_damaged_zip_is_refused_with_a_reason_or_is_the_same(seed):
             [b"", b"\xff" * 4, rng.randbytes(1)]
         )
         try:
-            assert unpacked(bytes(damaged)) == whole
+            assert unpack_bundle(bytes(damaged)) == whole
         except BundleInvalid as error:
             refused += error.message.isprintable()
     assert refused > 300

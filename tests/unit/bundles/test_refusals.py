@@ -10,11 +10,11 @@ import zipfile
 
 import pytest
 
-from node.bundles import file_limits
-from node.bundles.file import BundleInvalid, packed, unpacked
-from node.bundles.reading import ReadingOfBundle
-from node.bundles.texts import checksum_of
 from node.errors import TooLarge
+from node.features.debugging.bundles.format import file_limits
+from node.features.debugging.bundles.format.file import BundleInvalid, pack_bundle, unpack_bundle
+from node.features.debugging.bundles.format.json_text import checksum_of
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
 from tests.transcripts import transcribed
 from tests.unit.bundles.files import changed, eventful, unzipped, zip_of
 
@@ -23,12 +23,12 @@ MIB = 1 << 20
 
 @pytest.fixture(scope="module")
 def data():
-    return packed(eventful())
+    return pack_bundle(eventful())
 
 
 def reason(data):
     with pytest.raises(BundleInvalid) as refused:
-        unpacked(data)
+        unpack_bundle(data)
     assert refused.value.message.isprintable()
     return refused.value.message
 
@@ -198,7 +198,7 @@ def test_a_small_file_of_millions_of_empty_lists_is_refused_before_they_are_made
 
 def test_commas_and_brackets_within_texts_are_not_counted(data, monkeypatch):
     monkeypatch.setattr(file_limits, "parsed_bytes_max", 3 * MIB)
-    assert unpacked(in_record(context='\\",[{:\\' * 300_000)(data)).edited == ("recording.json",)
+    assert unpack_bundle(in_record(context='\\",[{:\\' * 300_000)(data)).edited == ("recording.json",)
     assert "(parsed_bytes_max)" in reason(in_record(context=['\\"', "\\"] * 30_000)(data))
 
 
@@ -206,9 +206,9 @@ def test_commas_and_brackets_within_texts_are_not_counted(data, monkeypatch):
 @pytest.mark.parametrize("texts", [["@" + "a" * 300_000], ["a" * 300_000 + "@"], ["@" + "a" * 999] * 300])
 def test_a_text_that_one_character_widens_counts_four_times(data, monkeypatch, texts, wide):
     monkeypatch.setattr(file_limits, "parsed_bytes_max", MIB)
-    monkeypatch.setattr("node.bundles.texts._PIECE_BYTES", 10_000)
+    monkeypatch.setattr("node.features.debugging.bundles.format.json_text._PIECE_BYTES", 10_000)
     files = unzipped(in_record(context=[*texts, "grüß"])(data))
-    assert unpacked(zip_of(files)).edited == ("recording.json",)
+    assert unpack_bundle(zip_of(files)).edited == ("recording.json",)
     files["recording.json"] = files["recording.json"].replace(b"@", wide.encode())
     assert "(parsed_bytes_max)" in reason(zip_of(files))
 
@@ -228,23 +228,23 @@ def test_a_definition_counts_as_often_as_moves_have_it(data, monkeypatch):
     ],
 )
 def test_what_would_not_be_opened_is_not_made(data, monkeypatch, limit, value):
-    bundle = unpacked(data)
+    bundle = unpack_bundle(data)
     monkeypatch.setattr(file_limits, limit, value)
     assert f"({limit})" in reason(data)
     with pytest.raises(TooLarge, match=limit):
-        packed(bundle)
+        pack_bundle(bundle)
 
 
 def test_moments_are_computed_for_a_bounded_time(data, monkeypatch):
     monkeypatch.setattr(file_limits, "timelines_s_max", 0.0)
-    bundle = unpacked(data)
+    bundle = unpack_bundle(data)
     with pytest.raises(TooLarge, match="timelines_s_max"):
-        ReadingOfBundle(bundle).timeline(bundle.id)
+        BundleRecordingReader(bundle).timeline(bundle.id)
 
 
 def test_a_plan_that_contradicts_itself_gives_a_reason(data):
-    bundle = unpacked(
+    bundle = unpack_bundle(
         changed(data, "recording.json", lambda it: it["plan"]["edges"][0].update(target_segment=99))
     )
     with pytest.raises(BundleInvalid, check=transcribed()):
-        ReadingOfBundle(bundle).timeline(bundle.id)
+        BundleRecordingReader(bundle).timeline(bundle.id)

@@ -10,44 +10,59 @@ import pytest
 from msgspec import Struct, msgpack
 from msgspec.structs import replace
 
-from node.bundles import making, values
-from node.bundles.hiding import LEFT_OUT
-from node.bundles.making import bundle_of as made_of
-from node.bundles.making import with_stand_ins
-from node.bundles.names import name_of, names_in, path_of
-from node.bundles.reading import ReadingOfBundle
-from node.bundles.stand_ins import StandIns
-from node.bundles.words import CODES
-from node.coordinator.replay.evaluating import Evaluate
-from node.coordinator.replay.origins.job import FindOrigin
+from node.coordinator.replay.evaluation import EvaluateJob
+from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.run import commands as c
-from node.coordinator.run import doubts, write_errors
+from node.coordinator.run.retries import in_doubt_writes, write_errors
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.errors import Forbidden, NotRecorded, RequestInvalid
+from node.features.debugging.bundles.format import builder, visitor
+from node.features.debugging.bundles.format.builder import build_bundle as made_of
+from node.features.debugging.bundles.format.builder import redact_sources
+from node.features.debugging.bundles.format.placeholders import PlaceholderGenerator
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.bundles.format.redaction import LEFT_OUT
+from node.features.debugging.bundles.format.value_selectors import (
+    format_selector,
+    parse_selector,
+    parse_selectors,
+)
+from node.features.debugging.bundles.format.vocabulary import CODES
+from node.language import codec
+from node.language.values import (
+    Bytes,
+    Int64,
+    JsonNumber,
+    MapSlice,
+    NilSlice,
+    SliceMap,
+    StringPtr,
+    StringSlice,
+)
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.marked import flow, step
 from tests.transcripts import transcribed
 from tests.unit.bundles.stepping import step_through
 from thaiyyal import StepFailed
-from workflow import codec
-from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, SliceMap, StringPtr, StringSlice
 
 KEY = b"k" * 32
 
 
 def hidden(bundle, *names, key=KEY):
     """It goes as the real one does."""
-    made = replace(bundle, sources=with_stand_ins(bundle.sources, bundle.id, names, key=key), values=names)
+    made = replace(bundle, sources=redact_sources(bundle.sources, bundle.id, names, key=key), values=names)
     assert step_through(made) == step_through(bundle)
     return made
 
 
 def value(bundle, expression, **where):
-    return codec.decode(Evaluate(bundle.id, expression, **where).answer(ReadingOfBundle(bundle)).value)
+    return codec.decode(
+        EvaluateJob(bundle.id, expression, **where).execute(BundleRecordingReader(bundle)).value
+    )
 
 
 def events(bundle, type):
-    return [each for each in ReadingOfBundle(bundle).timeline(bundle.id).events if each.type == type]
+    return [each for each in BundleRecordingReader(bundle).timeline(bundle.id).events if each.type == type]
 
 
 def written(bundle):
@@ -55,9 +70,11 @@ def written(bundle):
 
 
 def test_each_field_of_a_recording_that_has_texts_or_bytes_is_classified():
-    found = {(kind.__name__, name): has for kind, name, has in values.fields_of_recordings()}
-    assert [each for each, has in found.items() if has is None] == [], "add them to node/bundles/values.py"
-    listed = {(kind, name) for kind, of in values.FIELDS.items() for name in " ".join(of.values()).split()}
+    found = {(kind.__name__, name): has for kind, name, has in visitor.fields_of_recordings()}
+    assert [each for each, has in found.items() if has is None] == [], (
+        "add them to node/features/debugging/bundles/format/visitor.py"
+    )
+    listed = {(kind, name) for kind, of in visitor.FIELDS.items() for name in " ".join(of.values()).split()}
     assert listed == found.keys()
 
 
@@ -66,18 +83,20 @@ def test_a_field_that_nobody_has_classified_counts_as_somebodys():
         note: str
         data: dict[str, list[bytes]]
 
-    class Blanking(values.Walk):
+    class Blanking(visitor.RecordingVisitor):
         def text(self, has, text):
             return "x"
 
         def value(self, has, encoded):
             return b"y"
 
-    assert Blanking().walked(Later("a", {"b": [b"c"]})) == Later("x", {"x": [b"y"]})
+    assert Blanking().visit(Later("a", {"b": [b"c"]})) == Later("x", {"x": [b"y"]})
 
 
 def test_the_codes_that_the_run_rule_looks_at_stay():
-    looked_at = doubts._NOT_SENT | doubts._NOT_MADE | doubts._NOT_CONNECTED
+    looked_at = (
+        in_doubt_writes._NOT_SENT | in_doubt_writes._REQUEST_NOT_BUILT | in_doubt_writes._NOT_CONNECTED
+    )
     looked_at |= write_errors.UNKNOWN_OUTCOME | write_errors._FAILED_MIDWAY
     assert looked_at <= CODES
 
@@ -91,7 +110,7 @@ def test_the_codes_that_the_run_rule_looks_at_stay():
     ids=["whole", "fractions"],
 )
 def test_numbers_get_different_ones_of_their_length_also_where_all_of_that_length_are_needed(reals):
-    stand_ins = StandIns(KEY)
+    stand_ins = PlaceholderGenerator(KEY)
     made = [stand_ins.number(each) for each in reals]
     assert [(type(each), len(repr(each))) for each in made] == [
         (type(each), len(repr(each))) for each in reals
@@ -103,7 +122,7 @@ def test_numbers_get_different_ones_of_their_length_also_where_all_of_that_lengt
 
 
 def test_numbers_with_all_digits_of_a_float_get_others_though_few_are_as_long():
-    chance, stand_ins = random.Random(1), StandIns(KEY)
+    chance, stand_ins = random.Random(1), PlaceholderGenerator(KEY)
     reals = [1.8e9 + chance.random() for _ in range(300)]
     reals += [chance.uniform(-1, 1) * 10.0 ** chance.randrange(-320, 308) for _ in range(1000)]
     made = [stand_ins.number(each) for each in reals]
@@ -123,13 +142,13 @@ def test_texts_get_different_ones_with_as_many_characters_and_bytes_and_others_u
         "token:7 (ann)",
         *map(str, range(300)),
     ]
-    stand_ins = StandIns(KEY, words=["a", "b"])
+    stand_ins = PlaceholderGenerator(KEY, words=["a", "b"])
     made = [stand_ins.text(each) for each in reals]
     assert [(len(each), len(each.encode())) for each in made] == [(len(e), len(e.encode())) for e in reals]
     assert len({*made, "a", "b"}) == len(reals) + 2
     assert not any(one == other for one, other in zip(made[1:], reals[1:], strict=True))
     assert stand_ins.text("local:ann") == "local:" + stand_ins.text("ann")
-    assert StandIns(b"l" * 32).text("ann@example.org") != stand_ins.text("ann@example.org")
+    assert PlaceholderGenerator(b"l" * 32).text("ann@example.org") != stand_ins.text("ann@example.org")
     letters = [stand_ins.text(chr(code)) for code in range(128)]  # more than there are letters and digits
     assert (len(set(letters)), set(map(len, letters))) == (128, {1})
 
@@ -149,7 +168,7 @@ def test_every_kind_of_value_keeps_its_type_and_loses_what_it_has():
     sent = codec.encode([NilSlice(), None, *reals])
     bundle = bundle_of(waits, script=[(1, lambda run: run.do(c.Signal(run.id, "other", sent)))], until_s=5)
     made = hidden(bundle)
-    [[kept]] = ReadingOfBundle(made).timeline(made.id).record.signals.values()
+    [[kept]] = BundleRecordingReader(made).timeline(made.id).record.signals.values()
     nil, none, *stand_ins = codec.decode(kept)
     assert (type(nil), none, [*map(type, stand_ins)]) == (NilSlice, None, [*map(type, reals)])
     assert all(one != other for one, other in zip(stand_ins, reals, strict=True))
@@ -180,7 +199,7 @@ def test_fields_that_the_definition_names_stay_so_that_expressions_and_origins_w
     assert value(made, "variables.sum") == value(made, "node.each")
     assert (value(made, "index", path=(1,)), value(made, "item", path=(1,))) == (1, second)
     origins = [
-        FindOrigin(each.id, "node.discount", path=(1,)).answer(ReadingOfBundle(each)).lines
+        LineageJob(each.id, "node.discount", path=(1,)).execute(BundleRecordingReader(each)).lines
         for each in (made, real)
     ]
     assert [(each.name, each.kind) for each in origins[0]] == [(each.name, each.kind) for each in origins[1]]
@@ -191,7 +210,7 @@ def test_what_a_tag_says_is_a_stand_in_also_where_the_definition_has_that_word()
     real = bundle_of(BASKET, ROWS)
     record = replace(decode_execution(real.sources[real.id].record), tags={"price": "big"})
     source = replace(real.sources[real.id], record=encode_execution(record))
-    made = with_stand_ins({real.id: source}, real.id, (), key=KEY)[real.id]
+    made = redact_sources({real.id: source}, real.id, (), key=KEY)[real.id]
     [(name, text)] = decode_execution(made.record).tags.items()
     assert (name, len(text), text == "big") == ("price", 3, False)
 
@@ -214,7 +233,7 @@ def test_a_result_that_a_person_has_given_is_real_if_its_step_is_named():
     )
     script = [
         (1, lambda run: run.skip("wait", "skipped")),
-        (2, lambda run: run.do(c.ResolveLetter(run.letters()[0], codec.encode("resolved")))),
+        (2, lambda run: run.do(c.ResolveDeadLetterCommand(run.letters()[0], codec.encode("resolved")))),
     ]
     real = bundle_of(flow(*steps, edges="wait>no"), script=script)
     assert value(hidden(real, "node.no", "node.wait"), "[node.wait, node.no]") == ["skipped", "resolved"]
@@ -277,7 +296,11 @@ def test_the_moment_of_a_computed_rate_tells_nothing_of_it_before_it_has_come():
     ],
 )
 def test_names_are_read_as_expressions_write_them(text, paths):
-    assert [path_of(name) for name in names_in(text)] == paths == [path_of(name_of(each)) for each in paths]
+    assert (
+        [parse_selector(name) for name in parse_selectors(text)]
+        == paths
+        == [parse_selector(format_selector(each)) for each in paths]
+    )
 
 
 @pytest.mark.parametrize(
@@ -285,7 +308,7 @@ def test_names_are_read_as_expressions_write_them(text, paths):
 )
 def test_what_is_no_name_is_refused(text):
     with pytest.raises(RequestInvalid):
-        names_in(text)
+        parse_selectors(text)
 
 
 class Cluster:
@@ -320,7 +343,7 @@ def test_children_beyond_the_bound_are_left_out_the_deepest_first_and_it_says_wh
     whole = Cluster(real).export("*")
     assert (whole.sources, whole.left_out) == (real.sources, {})
     ids = [*whole.sources]
-    monkeypatch.setattr(making, "executions_max", 3)
+    monkeypatch.setattr(builder, "executions_max", 3)
     some = Cluster(real, forbidden=[ids[1]]).export()
     assert [*some.sources] == [ids[0], ids[2], ids[5]]
     assert some.left_out[ids[1]] == transcribed()
@@ -338,7 +361,7 @@ def test_without_a_recording_there_is_no_bundle_and_with_a_cut_one_it_goes_as_fa
     moves = msgpack.decode(part.moves)[:3]
     cut = replace(source, parts=[replace(part, count=3, moves=msgpack.encode(moves))])
     made = Cluster(replace(real, sources={real.id: cut})).export()
-    timeline = ReadingOfBundle(made).timeline(real.id)
+    timeline = BundleRecordingReader(made).timeline(real.id)
     assert (timeline.exact_until, len(timeline.turns)) == (None, 3)
     assert b"fragile" not in written(made)
 

@@ -23,9 +23,9 @@ from workloads.signals import EACH, SENDERS, Signals
 from workloads.timers import Timers
 from workloads.verdicts import Undecided, exit_status, judge, word
 
-from cli.local import run_here
-from node.features.schedules.plan import ALREADY_DECIDED
-from node.worker.proxies import Proxies
+from cli.executions.local_run import run_locally
+from node.features.triggers.planner import ALREADY_DECIDED
+from node.worker.http_steps.proxies import Proxies
 
 
 def started(key: str, id: str = "e1") -> list[Event]:
@@ -369,7 +369,7 @@ def test_a_checker_that_ran_out_of_time_has_not_passed():
 def run_alone(workflow: dict[str, Any], n: int) -> Any:
     """One process, no faults."""
     text = json.dumps(workflow)
-    return run_here(
+    return run_locally(
         text,
         inputs={"n": n},
         modules=("lab_steps",),

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.api.local_access import local_subject
+from node.api.auth.local_access import local_subject
 from tests.api_server import Served
 from tests.embedded_node import Tenant, embedded_node
 from tests.transcripts import normalize, transcribed

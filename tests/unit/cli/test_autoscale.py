@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from cli.autoscaler import Autoscaler, Moves, moves
-from cli.fleets import CommandFleet
-from node.worker.scaling import Bounds
+from cli.queues.autoscaler import Autoscaler, ScalingActions, plan_scaling
+from cli.queues.fleets import CommandFleet
+from node.worker.autoscaling.scaler import ScalingLimits
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
+from thaiyyal.api.cluster import Member
 from thaiyyal.client import Unreachable
-from thaiyyal.cluster import Member
 
 
 def worker(id: str, *, running: int = 0, status: str = "up", joined: int = 1, **others: Any) -> Member:
@@ -40,24 +40,24 @@ def worker(id: str, *, running: int = 0, status: str = "up", joined: int = 1, **
 @pytest.mark.parametrize(
     ("wanted", "count", "leaving", "todo"),
     [
-        (3, 3, (), Moves()),
-        (5, 3, (), Moves(add=2)),
-        (2, 3, (), Moves(drain=("idle",))),
-        (1, 3, (), Moves(drain=("idle", "young"))),
-        (2, 3, ("idle",), Moves()),
-        (3, 3, ("idle",), Moves(back=("idle",))),
-        (4, 3, ("idle", "busy"), Moves(back=("busy", "idle"), add=1)),
-        (2, 3, ("idle", "busy"), Moves(back=("busy",))),
+        (3, 3, (), ScalingActions()),
+        (5, 3, (), ScalingActions(add=2)),
+        (2, 3, (), ScalingActions(drain=("idle",))),
+        (1, 3, (), ScalingActions(drain=("idle", "young"))),
+        (2, 3, ("idle",), ScalingActions()),
+        (3, 3, ("idle",), ScalingActions(undrain=("idle",))),
+        (4, 3, ("idle", "busy"), ScalingActions(undrain=("busy", "idle"), add=1)),
+        (2, 3, ("idle", "busy"), ScalingActions(undrain=("busy",))),
     ],
 )
 def test_who_does_least_goes_first_and_who_still_works_comes_back_first(wanted, count, leaving, todo):
     mine = [worker("busy", running=9), worker("young", running=1, joined=2), worker("idle")]
-    assert moves(wanted, count, mine, leaving) == todo
+    assert plan_scaling(wanted, count, mine, leaving) == todo
 
 
 def test_of_equals_the_youngest_goes_first_and_before_all_who_does_not_answer():
     mine = [worker("old"), worker("young", joined=2), worker("deaf", running=3, status="deaf")]
-    assert moves(1, 3, mine, ()).drain == ("deaf", "young")
+    assert plan_scaling(1, 3, mine, ()).drain == ("deaf", "young")
 
 
 class Cluster:
@@ -88,9 +88,9 @@ class Fleet:
         self.count = count
         self.ended: list[str] = []
 
-    def bury(self, client: Any) -> None: ...
+    def reap_exited(self, client: Any) -> None: ...
 
-    def mine(self, members: Sequence[Member]) -> list[Member]:
+    def own_members(self, members: Sequence[Member]) -> list[Member]:
         return list(members)
 
     async def add(self, client: Any, members: Any, count: int) -> None:
@@ -103,7 +103,7 @@ class Fleet:
 
 
 def scaler(fleet: Fleet, queue: str | None = None) -> Autoscaler:
-    bounds = Bounds(least=1, most=4, grow_after_s=2.0, shrink_after_s=5.0)
+    bounds = ScalingLimits(least=1, most=4, grow_after_s=2.0, shrink_after_s=5.0)
     return Autoscaler(fleet, bounds, queue, None)  # type: ignore[arg-type]
 
 
@@ -111,15 +111,15 @@ async def test_workers_come_with_the_load_and_are_drained_before_they_end() -> N
     cluster, fleet = Cluster(9.0, [worker("a")]), Fleet(1)
     scale = scaler(fleet)
     for now in range(4):
-        await scale.look(cluster, float(now))  # type: ignore[arg-type]
+        await scale.poll(cluster, float(now))  # type: ignore[arg-type]
     assert fleet.count == 4
     cluster.workers = [worker(name, running=name != "b") for name in "abcd"]
     cluster.load = 2.0
     for now in range(4, 12):
-        await scale.look(cluster, float(now))  # type: ignore[arg-type]
+        await scale.poll(cluster, float(now))  # type: ignore[arg-type]
     assert (cluster.drained[:1], fleet.ended) == ([("b", True)], [])
     cluster.workers = [worker("b", drained=True, draining=True), worker("a"), worker("c"), worker("d")]
-    await scale.look(cluster, 12.0)  # type: ignore[arg-type]
+    await scale.poll(cluster, 12.0)  # type: ignore[arg-type]
     assert fleet.ended == ["b"]
 
 
@@ -128,12 +128,12 @@ async def test_while_nobody_answers_nothing_changes_and_that_is_told_once(
 ) -> None:
     cluster, fleet = Cluster(9.0, [worker("a")]), Fleet(1)
     scale = scaler(fleet, "gpu")
-    await scale.look(cluster, 0.0)  # type: ignore[arg-type]
+    await scale.poll(cluster, 0.0)  # type: ignore[arg-type]
     cluster.is_there = False
     for now in range(1, 9):
-        await scale.look(cluster, float(now))  # type: ignore[arg-type]
+        await scale.poll(cluster, float(now))  # type: ignore[arg-type]
     cluster.is_there = True
-    await scale.look(cluster, 9.0)  # type: ignore[arg-type]
+    await scale.poll(cluster, 9.0)  # type: ignore[arg-type]
     assert fleet.count == 1, "what was before the silence does not count"
     assert capsys.readouterr().out.splitlines() == [transcribed()]
 

@@ -8,21 +8,28 @@ import socket
 
 import pytest
 
-from cli.chaos.load import Asked, Operation, disorder, gap_s, judge, slowest_s
-from cli.chaos.network import Network
+from cli.server.chaos.load import (
+    RegisterOperation,
+    RequestedExecution,
+    check_executions,
+    linearizability_violation,
+    recovery_time_s,
+    slowest_s,
+)
+from cli.server.chaos.network import ChaosNetwork
 from tests.transcripts import Transcribed, transcribed
 
 
 def test_each_kind_of_loss_is_named() -> None:
     asked = [
-        Asked(0.0, 1.0, "fine", "completed"),
-        Asked(0.0, 1.0, "doubt", "failed"),
-        Asked(0.0, 1.0, "twice", "completed"),
-        Asked(0.0, 1.0, "nothing", "completed"),
-        Asked(0.0, 0.0, "gone", ""),
-        Asked(0.0),  # nobody accepted it: it may have come to nothing
+        RequestedExecution(0.0, 1.0, "fine", "completed"),
+        RequestedExecution(0.0, 1.0, "doubt", "failed"),
+        RequestedExecution(0.0, 1.0, "twice", "completed"),
+        RequestedExecution(0.0, 1.0, "nothing", "completed"),
+        RequestedExecution(0.0, 0.0, "gone", ""),
+        RequestedExecution(0.0),  # nobody accepted it: it may have come to nothing
     ]
-    found = judge(asked, ["fine:effect", "doubt:effect", "twice:effect", "twice:effect"])
+    found = check_executions(asked, ["fine:effect", "doubt:effect", "twice:effect", "twice:effect"])
     assert (found.accepted, found.completed, found.in_doubt) == (5, 3, 1)
     assert (found.lost, found.doubled, found.missing) == (("gone",), ("twice:effect",), ("nothing",))
 
@@ -41,19 +48,19 @@ def test_each_kind_of_loss_is_named() -> None:
 def test_answers_that_fit_no_order_are_found(
     operations: list[tuple[float, float, int, bool]], words: Transcribed | str
 ) -> None:
-    found = disorder([Operation(*operation) for operation in operations])
+    found = linearizability_violation([RegisterOperation(*operation) for operation in operations])
     assert found == words
 
 
 def test_an_outage_is_as_long_as_work_asked_for_in_it_takes() -> None:
     asked = [
-        Asked(0.9, 1.5, "a", "completed"),
-        Asked(1.1, 3.0, "b", "completed"),
-        Asked(1.2, 2.5, "c", "completed"),
+        RequestedExecution(0.9, 1.5, "a", "completed"),
+        RequestedExecution(1.1, 3.0, "b", "completed"),
+        RequestedExecution(1.2, 2.5, "c", "completed"),
     ]
-    assert gap_s(asked, 1.0) == 1.5
-    assert gap_s(asked, 1.2) == pytest.approx(1.3)
-    assert gap_s(asked, 2.0) is None
+    assert recovery_time_s(asked, 1.0) == 1.5
+    assert recovery_time_s(asked, 1.2) == pytest.approx(1.3)
+    assert recovery_time_s(asked, 2.0) is None
     assert slowest_s(asked, 1.0, 2.0) == pytest.approx(1.9)
 
 
@@ -67,7 +74,7 @@ def free_port() -> int:
 async def test_what_is_cut_gets_nothing_through_until_it_is_healed() -> None:
     """Two nodes in this process: by TCP each connection is `a`'s, by UDP the port says who it is."""
     ports = {"a": free_port(), "b": free_port()}
-    network = Network([("a", ports["a"], os.getpid), ("b", ports["b"], lambda: None)])
+    network = ChaosNetwork([("a", ports["a"], os.getpid), ("b", ports["b"], lambda: None)])
     loop = asyncio.get_running_loop()
 
     async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -77,7 +84,7 @@ async def test_what_is_cut_gets_nothing_through_until_it_is_healed() -> None:
 
     server = await asyncio.start_server(echo, "127.0.0.1", ports["b"])
     await network.open()
-    face = network.places["b"].face
+    face = network.proxies["b"].host
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as a,
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as b,
@@ -90,7 +97,7 @@ async def test_what_is_cut_gets_nothing_through_until_it_is_healed() -> None:
         assert await reader.read(100) == b"one"
         await loop.sock_sendto(a, b"hello", (face, ports["b"]))
         data, sender = await loop.sock_recvfrom(b, 100)
-        assert (data, sender) == (b"hello", (network.places["a"].face, ports["a"]))
+        assert (data, sender) == (b"hello", (network.proxies["a"].host, ports["a"]))
 
         network.isolate("a")
         writer.write(b"two")

@@ -11,8 +11,8 @@ from typing import Any
 import click
 import pytest
 
-from cli.closing_days import make_calendar, read_weekdays
-from node.features.schedules.when.calendar import calendar_of
+from cli.triggers.calendar_builder import make_calendar, read_weekdays
+from node.features.triggers.recurrence.calendar import parse_calendar
 from tests.transcripts import Transcribed, transcribed
 
 pytest.importorskip("holidays", reason="holidays is not here: pip install 'thaiyyal-node[calendars]'")
@@ -39,7 +39,7 @@ def saved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Saved:
 def made(**options: Any) -> dict[str, Any]:
     """The body, which a node takes."""
     body = make_calendar(today=TODAY, **options).body
-    calendar_of(body)
+    parse_calendar(body)
     return body
 
 

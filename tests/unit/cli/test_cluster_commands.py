@@ -14,15 +14,21 @@ import pytest
 from msgspec import structs
 from rich.console import Console
 
-from cli.commands.drain import how_to_leave
-from cli.commands.status import level_line
-from cli.commands.token import start_line
-from cli.commands.top import Reading, picture
-from cli.members import MEMBER_COLUMNS, MEMBER_DROPS, member_rows, short_ids, survival_line
-from cli.output import plain_table
+from cli.cluster.commands.drain import leave_command_hint
+from cli.cluster.commands.status import feature_level_line
+from cli.cluster.commands.token import start_line
+from cli.cluster.commands.top import ClusterReading, render_screen
+from cli.cluster.member_output import (
+    MEMBER_COLUMNS,
+    MEMBER_DROPS,
+    fault_tolerance_line,
+    member_rows,
+    short_ids,
+)
+from cli.ui.output import plain_table
 from node.cluster.control_settings import ControlSettings
 from node.errors import Unavailable
-from node.process.links import VERSION
+from node.process.network import VERSION
 from tests.api_cluster import leader as leader
 from tests.api_cluster import members_of, override_member, override_view, serve_member, settled
 from tests.api_cluster import rig as rig
@@ -35,10 +41,10 @@ from tests.unit.cli.conftest import Command
 from tests.unit.cli.test_doctor import CLUSTER
 from tests.unit.cli.test_doctor import member as member_row
 from tests.waiting import until
+from thaiyyal.api.cluster import Cluster, JoinToken, Member
 from thaiyyal.client import Client
-from thaiyyal.cluster import Cluster, Member, Token
 
-TOKEN = Token(id="t1", role="any", created_at="", expires_at="", uses_left=1, text="tnj1-a-b")
+TOKEN = JoinToken(id="t1", role="any", created_at="", expires_at="", uses_left=1, text="tnj1-a-b")
 
 
 @pytest.fixture
@@ -150,18 +156,18 @@ async def test_what_nobody_counts_is_shown_as_unknown(members: tuple[Member, ...
 async def test_one_line_says_what_is_survived_and_what_is_waited_for(
     cluster: Cluster, fields: dict[str, object], values: list[str]
 ) -> None:
-    line = survival_line(replace(cluster, **fields))  # type: ignore[arg-type]
+    line = fault_tolerance_line(replace(cluster, **fields))  # type: ignore[arg-type]
     assert line == transcribed(*values)
     assert "\n" not in line
 
 
 async def test_one_line_says_who_holds_the_feature_level_back(cluster: Cluster) -> None:
-    assert level_line(cluster) == ""
+    assert feature_level_line(cluster) == ""
     behind = replace(cluster, feature_level=1, feature_level_max=2, feature_level_held_by=["n2", "n3"])
-    assert level_line(behind) == transcribed("1", "2", "n2", "n3")
+    assert feature_level_line(behind) == transcribed("1", "2", "n2", "n3")
     many = replace(behind, feature_level_held_by=[f"n{number}" for number in range(7)])
-    assert level_line(many) == transcribed("n0", "n1", "n2", "n3", "n4", "2")
-    assert level_line(replace(behind, feature_level_held_by=[])) == transcribed()
+    assert feature_level_line(many) == transcribed("n0", "n1", "n2", "n3", "n4", "2")
+    assert feature_level_line(replace(behind, feature_level_held_by=[])) == transcribed()
 
 
 async def test_status_begins_with_that_line(leader: Served, command: Command) -> None:
@@ -239,7 +245,7 @@ async def test_on_one_machine_the_line_gives_the_new_node_free_ports_and_a_direc
     members: tuple[Member, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     used = {7416}  # by something else
-    monkeypatch.setattr("cli.commands.token.port_is_free", lambda port, udp=False: port not in used)
+    monkeypatch.setattr("cli.cluster.commands.token.port_is_free", lambda port, udp=False: port not in used)
     here = [
         replace(member, address=f"127.0.0.1:{7411 + number}", api_address=f"127.0.0.1:{7415 + 2 * number}")
         for number, member in enumerate(members)
@@ -305,7 +311,7 @@ async def test_a_drain_can_be_waited_for_and_taken_back(rig: Rig, leader: Served
     status, _, err = await command("drain", "w4aa", "--wait", "--node", leader.address)
     assert (status, err.splitlines()[-1]) == (0, transcribed("thaiyyal-node leave --node w4aa.test:7410"))
     on_loopback = member_row("n2", api_address="127.0.0.1:7402")
-    assert how_to_leave(on_loopback) == transcribed("thaiyyal-node leave --node 127.0.0.1:7402")
+    assert leave_command_hint(on_loopback) == transcribed("thaiyyal-node leave --node 127.0.0.1:7402")
 
 
 async def test_a_node_leaves_when_it_is_asked_itself(tenant: Tenant, rig: Rig, command: Command) -> None:
@@ -369,12 +375,12 @@ async def test_top_once_is_one_picture(rig: Rig, leader: Served, command: Comman
 
 
 async def test_top_shows_rates_and_stuck_executions(cluster: Cluster, members: tuple[Member, ...]) -> None:
-    before = Reading(10.0, cluster, members)
-    now = Reading(12.0, replace(cluster, commit_index=320, executions_without_next_step=2), members)
-    text = seen(picture(before, now))
+    before = ClusterReading(10.0, cluster, members)
+    now = ClusterReading(12.0, replace(cluster, commit_index=320, executions_without_next_step=2), members)
+    text = seen(render_screen(before, now))
     assert "log 320 (+100/s)" in text
     assert text == transcribed("2")
-    assert seen(picture(None, before)) == transcribed()
+    assert seen(render_screen(None, before)) == transcribed()
 
 
 async def test_several_addresses_are_tried_in_turn(leader: Served, command: Command) -> None:
@@ -383,13 +389,13 @@ async def test_several_addresses_are_tried_in_turn(leader: Served, command: Comm
 
 
 def test_the_time_that_is_left_is_rounded_to_one_unit() -> None:
-    from cli.commands.token import _left
+    from cli.cluster.commands.token import _time_left_text
 
     now = datetime.now(UTC)
-    assert _left((now + timedelta(minutes=59, seconds=59)).isoformat()) == "1 h"
-    assert _left((now + timedelta(minutes=58, seconds=59)).isoformat()) == "59 min"
-    assert _left((now + timedelta(hours=24)).isoformat()) == "1 d"
-    assert _left((datetime.now(UTC) - timedelta(hours=1)).isoformat()) == "0 s"
+    assert _time_left_text((now + timedelta(minutes=59, seconds=59)).isoformat()) == "1 h"
+    assert _time_left_text((now + timedelta(minutes=58, seconds=59)).isoformat()) == "59 min"
+    assert _time_left_text((now + timedelta(hours=24)).isoformat()) == "1 d"
+    assert _time_left_text((datetime.now(UTC) - timedelta(hours=1)).isoformat()) == "0 s"
 
 
 async def test_a_node_is_revoked_after_a_yes_only(leader: Served, command: Command) -> None:

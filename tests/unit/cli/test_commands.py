@@ -12,13 +12,14 @@ import click
 import pytest
 from msgspec.structs import replace
 
-from cli.commands import listed
+from cli.command_registry import commands_by_section
 from cli.main import commands
 from node.errors import Overloaded, RequestInvalid, StorageFull
 from node.errors import Problem as NodeProblem
-from node.features.queues.questions import ForceBreaker, ListBreakers, ListQueues
-from node.features.steering.questions import Cancel, Operate
-from node.process.links import VERSION
+from node.features.executions.control.queries import CancelExecution, OperateOnExecution
+from node.features.queues.queries import ForceBreakerState, ListBreakers, ListQueues
+from node.language.codec import decode
+from node.process.network import VERSION
 from tests.api_server import DEAD, FAIL, HOLD, Served
 from tests.dead_letters import shop_loop
 from tests.features.steering.test_signals import started, then_signal
@@ -26,7 +27,6 @@ from tests.transcripts import transcribed
 from tests.unit.api.test_openapi import BREAKER
 from tests.unit.cli.conftest import Command
 from tests.waiting import until
-from workflow.codec import decode
 
 NUMBER = {"workflow_id": "w", "nodes": [{"id": "a", "type": "number", "data": {"value": 5}}], "edges": []}
 
@@ -73,7 +73,7 @@ async def test_inputs_are_json_where_they_are_json(served: Served, command: Comm
         "run", number, *arguments, "--tag", "team=blue", "--priority", "7", "--node", served.address
     )
     assert status == 0
-    from workflow.codec import decode
+    from node.language.codec import decode
 
     [request] = served.engine.requests
     assert decode(request.inputs or b"") == {
@@ -167,7 +167,7 @@ async def test_get_waits_longer_than_a_node_lets_one_request_wait(
         if wait_s:
             waits.append(wait_s)
         if len(waits) == 2 and wait_s:
-            await served.engine.ask(Cancel(id))
+            await served.engine.call_leader(CancelExecution(id))
         return await get(id, **others)
 
     monkeypatch.setattr(served.engine, "get", end_of_a_wait)
@@ -223,10 +223,10 @@ async def test_operations_carry_who_and_why(served: Served, command: Command) ->
         assert (status, execution_id in out) == (0, True)
     told = [
         (type(each.operation).__name__, each.operation.by, each.operation.reason)
-        for each in served.engine.received(Operate)
+        for each in served.engine.received(OperateOnExecution)
     ]
     assert told == [(name, "ann", "because") for name in ("Pause", "Resume", "Retry", "Terminate")]
-    keys = [each.key for each in served.engine.received(Operate)]
+    keys = [each.key for each in served.engine.received(OperateOnExecution)]
     assert len(set(keys)) == 4
     status, _, err = await command("pause", execution_id, "--node", served.address)
     assert (status, err) == (4, transcribed())
@@ -262,7 +262,7 @@ async def test_breakers_are_shown_and_forced(served: Served, command: Command) -
     node = ("--node", served.address)
     served.engine.responses = {
         ListBreakers: lambda _: [BREAKER],
-        ForceBreaker: lambda force: [replace(BREAKER, state=force.state, forced=True, by=force.by)],
+        ForceBreakerState: lambda force: [replace(BREAKER, state=force.state, forced=True, by=force.by)],
     }
     status, out, _ = await command("breakers", *node)
     assert (status, out.split()[:5]) == (0, ["ab", "open", "t", "http", "h:443"])
@@ -281,7 +281,7 @@ async def test_skip_and_fork_carry_values(served: Served, command: Command) -> N
     options = ("--inputs", '{"n": 1}', "--result", "order=3", *node)
     status, _, err = await command("fork", execution_id, "each", *options)
     assert status == 0, err
-    skip, fork = [each.operation for each in served.engine.received(Operate)]
+    skip, fork = [each.operation for each in served.engine.received(OperateOnExecution)]
     assert (skip.step, skip.path, decode(skip.value)) == ("pay", (2,), [1.0])
     assert (fork.step, decode(fork.inputs)) == ("each", {"n": 1.0})
     assert {name: decode(value) for name, value in fork.results.items()} == {"order": 3.0}
@@ -333,7 +333,7 @@ async def test_status_and_version(served: Served, command: Command) -> None:
 async def test_an_unreachable_node_is_one_line_and_what_to_do(
     monkeypatch: pytest.MonkeyPatch, command: Command, number: str
 ) -> None:
-    monkeypatch.setattr("thaiyyal.connection.retry_delay_s", lambda *_: 0.0)
+    monkeypatch.setattr("thaiyyal._transport.connection.retry_delay_s", lambda *_: 0.0)
     status, out, err = await command("run", number, "--node", DEAD)
     assert (status, out) == (3, "")
     first, second = err.splitlines()
@@ -456,7 +456,7 @@ async def test_overload_is_waited_out(served: Served, command: Command, number: 
 async def test_help_names_every_command_and_the_exit_statuses(command: Command) -> None:
     status, out, _ = await command("--help")
     assert status == 0
-    for title, section in listed().items():
+    for title, section in commands_by_section().items():
         assert f"{title}:" in out
         for name in section:
             assert f"\n  {name} " in out

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 import node.process.main
-from cli.commands.config import example
-from cli.config_file import read_config_file
-from cli.processes import node_environment
-from cli.reload import Reloading, tell_origins, warn_of_unknown_variables
-from cli.start_options import start_settings
+from cli.server.commands.config import example
+from cli.server.config_file import read_config_file
+from cli.server.processes import node_environment
+from cli.server.reload import SettingsReloader, log_setting_sources, warn_of_unknown_variables
+from cli.server.start_options import start_settings
 from node.process.settings import NodeSettings
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
@@ -27,7 +27,7 @@ def started(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[NodeSetting
     for name in [name for name in os.environ if name.startswith("THAIYYAL_")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "own"))
-    monkeypatch.setattr("cli.settings.SYSTEM_FILE", tmp_path / "system.toml")
+    monkeypatch.setattr("cli.server.settings.SYSTEM_FILE", tmp_path / "system.toml")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(logging.getLogger(), "handlers", [])  # `start` puts its own there
     found: list[NodeSettings] = []
@@ -163,7 +163,7 @@ def test_a_running_node_takes_the_level_of_the_log_and_names_what_needs_a_restar
     caplog.set_level(logging.INFO)
     file = Path("a.toml")
     file.write_text("slots = 2")
-    reload = Reloading(start_settings.make_context("start", ["--config", "a.toml", "--voters", "1"]))
+    reload = SettingsReloader(start_settings.make_context("start", ["--config", "a.toml", "--voters", "1"]))
     file.write_text('slots = 3\nvoters = 5\nlog_level = "debug"')
     reload()
     file.write_text("slots = ")
@@ -179,7 +179,7 @@ def test_a_start_says_which_settings_are_not_from_its_command_line(
 ) -> None:
     caplog.set_level(logging.INFO)
     Path("a.toml").write_text('slots = 2\ntoken = "tok-1"')
-    tell_origins(start_settings.make_context("start", ["--config", "a.toml", "--voters", "1"]))
+    log_setting_sources(start_settings.make_context("start", ["--config", "a.toml", "--voters", "1"]))
     [told] = caplog.records
     file = Path("a.toml").absolute()
     assert vars(told)["origins"] == {"slots": f"{file}:1", "token": f"{file}:2"}

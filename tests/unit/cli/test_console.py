@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.console import me
-from node.api.authentication import Authenticator
-from node.api.local_access import LocalCredential
+from cli.console.commands.console import user_at_host
+from node.api.auth.authentication import Authenticator
+from node.api.auth.local_access import LocalCredential
 from tests.api_server import DEAD, Served, serve
 from tests.embedded_node import Tenant
 from tests.transcripts import transcribed
@@ -58,7 +58,7 @@ async def test_the_token_of_a_link_through_a_proxy_ends_with_the_day_and_leaves_
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.delenv("THAIYYAL_API_TOKEN", raising=False)
-    name = f"console of {me()}"
+    name = f"console of {user_at_host()}"
     node, access = tenant.node, tenant.node.parts.tokens
     before = {token.id for token in node.call(access.tokens)}
     _, used, other = (

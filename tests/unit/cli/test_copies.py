@@ -11,7 +11,7 @@ import pytest
 
 import node.features.backup.recovery
 from node.errors import Unavailable
-from node.features.backup.recovery import RecoverRefused, Report
+from node.features.backup.recovery import RecoverRefused, RecoveryReport
 from tests.api_server import FAIL, HOLD, Served
 from tests.embedded_node import embedded_node
 from tests.transcripts import transcribed
@@ -85,12 +85,12 @@ async def test_restore_refuses_what_is_no_backup_and_writes_nothing(command: Com
 def recovered(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     """Directories that were recovered; the log itself is tested where it is."""
     done: list[Path] = []
-    report = Report(
+    report = RecoveryReport(
         node_id="n1", term=4, last_index=90, last_term=4, last_applied_at=0.0, other_voters=("n2", "n3"),
         learners=(), executions_live=5, writes_in_doubt=1,
     )  # fmt: skip
 
-    def recover(data_dir: Path, keep_tokens: bool) -> Report:
+    def recover(data_dir: Path, keep_tokens: bool) -> RecoveryReport:
         assert not keep_tokens
         done.append(data_dir)
         return report
@@ -131,7 +131,7 @@ async def test_recover_without_a_terminal_needs_yes(
 async def test_what_recovery_refuses_is_one_line(
     command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(data_dir: Path, keep_tokens: bool) -> Report:
+    def refuse(data_dir: Path, keep_tokens: bool) -> RecoveryReport:
         raise RecoverRefused(f"{data_dir} is no voter's")
 
     monkeypatch.setattr(node.features.backup.recovery, "inspect_voter", refuse)

@@ -11,13 +11,13 @@ from typing import Any
 import click
 import pytest
 
-from cli.crontab import Crontab, machine_zone, read_crontab
-from cli.options import as_declared
-from cli.shell_words import ShellUnclear, read_command
-from node.features.schedules.definition import definition_of
-from node.features.schedules.starting import filled
+from cli.common.options import apply_declared_types
+from cli.triggers.crontab import Crontab, machine_zone, read_crontab
+from cli.triggers.shell_words import UnsupportedShellSyntax, read_command
+from node.features.triggers.definition import definition_of
+from node.features.triggers.run_requests import render_inputs
+from node.language import codec
 from tests.transcripts import Transcribed, transcribed
-from workflow import codec
 
 RUN = "thaiyyal-node run --id report"
 ZONE = "Europe/Berlin"
@@ -42,12 +42,12 @@ def read(tmp_path: Path) -> Read:
 
 def reasons(crontab: Crontab) -> list[str]:
     assert crontab.schedules == []
-    return [left.why for left in crontab.left]
+    return [left.why for left in crontab.skipped]
 
 
 def given(inputs: Any, time: str) -> Any:
     """The inputs of the run that is due then."""
-    return codec.decode(filled(codec.encode(dict(inputs)), {"time": time}) or b"")
+    return codec.decode(render_inputs(codec.encode(dict(inputs)), {"time": time}) or b"")
 
 
 def test_a_line_becomes_a_schedule_with_a_column_of_users_and_without(read: Read) -> None:
@@ -60,7 +60,7 @@ def test_a_line_becomes_a_schedule_with_a_column_of_users_and_without(read: Read
     ):
         crontab = read("# every night", "", "SHELL=/bin/sh", line)
         assert [(each.name, each.body, each.line) for each in crontab.schedules] == [("report", expected, 4)]
-        assert crontab.left == []
+        assert crontab.skipped == []
 
 
 def test_options_of_run_go_into_the_schedule(read: Read) -> None:
@@ -85,7 +85,7 @@ def test_options_of_run_go_into_the_schedule(read: Read) -> None:
         "raw": "{{ x }}",
         "list": [1, "{{"],
     }
-    declared = as_declared(inputs, {"inputs": {"n": {"type": "string"}}})
+    declared = apply_declared_types(inputs, {"inputs": {"n": {"type": "string"}}})
     assert declared is not None
     assert declared["n"] == "3"
 
@@ -116,7 +116,7 @@ def test_dates_in_inputs_are_those_of_the_due_time(read: Read, date: str, expect
 
 def test_a_date_that_is_a_number_is_a_text_where_the_workflow_takes_one(read: Read) -> None:
     (schedule,) = read(f"0 0 * * * {RUN} -i year=$(date +\\%Y)").schedules
-    inputs = as_declared(schedule.body["inputs"], {"inputs": {"year": {"type": "string"}}})
+    inputs = apply_declared_types(schedule.body["inputs"], {"inputs": {"year": {"type": "string"}}})
     assert given(inputs, "2027-03-01T00:00:00+01:00") == {"year": "2027"}
 
 
@@ -171,8 +171,8 @@ def test_a_line_that_would_not_do_the_same_is_left_with_the_reason(
 ) -> None:
     crontab = read("0 2 * * * /bin/true", f"0 2 * * * {command}")
     assert reasons(crontab)[1] == why
-    assert crontab.left[1].line == 2
-    assert crontab.left[1].what_to_do
+    assert crontab.skipped[1].line == 2
+    assert crontab.skipped[1].what_to_do
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_a_key_is_left_out_where_each_due_time_has_its_own(
     read: Read, fields: str, key: str, is_taken: bool
 ) -> None:
     crontab = read(f'{fields} {RUN} --key "report-$(date +{key})"')
-    assert (len(crontab.schedules), len(crontab.left)) == ((1, 0) if is_taken else (0, 1))
+    assert (len(crontab.schedules), len(crontab.skipped)) == ((1, 0) if is_taken else (0, 1))
 
 
 @pytest.mark.parametrize("when", ["@reboot", "0 2 31 2 *", "0 25 * * *"])
@@ -212,10 +212,10 @@ def test_prose_is_not_a_crontab_line_and_does_not_hide_the_user_column(read: Rea
         "0 2 * jan-MAR mon,Fri root /bin/water",
         f"0 2 * * * root {RUN}",
     )
-    *not_lines, other_command = crontab.left
-    assert [each.why for each in not_lines] == [crontab.left[0].why] * 5
-    assert [each.line for each in crontab.left if each.is_run] == [5]
-    assert other_command.why != crontab.left[0].why
+    *not_lines, other_command = crontab.skipped
+    assert [each.why for each in not_lines] == [crontab.skipped[0].why] * 5
+    assert [each.line for each in crontab.skipped if each.is_run] == [5]
+    assert other_command.why != crontab.skipped[0].why
     assert [each.line for each in crontab.schedules] == [7]
 
 
@@ -234,7 +234,7 @@ def test_what_changes_with_the_move_is_told(read: Read) -> None:
 
 
 def test_secrets_in_a_line_that_is_left_are_not_shown(read: Read) -> None:
-    (left,) = read("0 2 * * * THAIYYAL_API_TOKEN=abc thaiyyal-node run x.json").left
+    (left,) = read("0 2 * * * THAIYYAL_API_TOKEN=abc thaiyyal-node run x.json").skipped
     assert "abc" not in str(left)
 
 
@@ -291,5 +291,5 @@ def test_where_output_goes_is_no_word() -> None:
     "command", ["a 'b", 'a "b', "a `b", "a $(b", "a; b", "a | b", "a &", "a < b", "a ${X:-1}"]
 )
 def test_what_is_not_one_simple_command_is_not_clear(command: str) -> None:
-    with pytest.raises(ShellUnclear):
+    with pytest.raises(UnsupportedShellSyntax):
         read_command(command, {"X": "1"})

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.deadletters import number_of
-from node.features.dead_letters.questions import ChangeLetter, ChangeSome, ListLetters
-from node.features.dead_letters.views import LetterFilter
+from node.coordinator.state.executions.deadletters import number_of
+from node.features.dead_letters.queries import ChangeDeadLetter, ChangeDeadLetterChunk, ListDeadLetters
+from node.features.dead_letters.views import DeadLetterFilter
+from node.language.codec import decode
 from tests.api_server import Served
 from tests.dead_letters import ERROR_CODE, add_letters, letter_ids, shop, shop_loop
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from tests.waiting import until
-from workflow.codec import decode
 
 
 async def test_list_is_a_line_for_each_and_says_how_it_goes_on(served: Served, command: Command) -> None:
@@ -35,7 +35,7 @@ async def test_filters_go_to_the_node(served: Served, command: Command) -> None:
         "dead-letters", "list", "--queue", "q", "--group", "f", "--older-than", "2h", "--kind", "pause",
         "--node", served.address,
     )  # fmt: skip
-    [found] = [each.filter for each in served.engine.received(ListLetters)]
+    [found] = [each.filter for each in served.engine.received(ListDeadLetters)]
     assert (found.queue, found.fingerprint, found.kind) == ("q", "f", "pause")
     assert found.before is not None
 
@@ -76,7 +76,7 @@ async def test_redrive_of_some_and_with_an_edited_input(
     file = tmp_path / "input.json"
     file.write_text("[5]")
     await command("dead-letters", "redrive", ids[3], "--input", f"@{file}", "--node", served.address)
-    values = [each.value and decode(each.value) for each in served.engine.received(ChangeLetter)]
+    values = [each.value and decode(each.value) for each in served.engine.received(ChangeDeadLetter)]
     assert values == [None, None, {"n": 4}, [5]]
 
 
@@ -121,10 +121,10 @@ async def test_many_with_a_dry_run_first(served: Served, command: Command) -> No
     assert len(letter_ids(served.tenant)) == 2
     status, out, _ = await command("dead-letters", "redrive", "--queue", "default", "--yes", *where)
     assert (status, out) == (0, transcribed("2"))
-    [change] = served.engine.received(ChangeSome)
+    [change] = served.engine.received(ChangeDeadLetterChunk)
     assert (change.action, change.filter) == (
         "redrive",
-        LetterFilter(queue="default", up_to=number_of(ids[-1])),
+        DeadLetterFilter(queue="default", up_to=number_of(ids[-1])),
     )
     await until(lambda: len(letter_ids(served.tenant)) == 2, what="both steps to fail again")
     newest = letter_ids(served.tenant)[-1]

@@ -8,66 +8,66 @@ from typing import Any
 import pytest
 from rich.cells import cell_len
 
-from cli.debug import places, wording
-from cli.debug.dialogue import script_lines
-from cli.debug.orders import (
-    Ask,
-    CannotDo,
-    Fork,
-    Goto,
-    Into,
-    Move,
-    Named,
-    Order,
-    Show,
+from cli.debugging.time_travel import formatting, navigation
+from cli.debugging.time_travel.command_parser import (
+    DebugCommand,
+    DebugCommandError,
+    ExpressionCommand,
+    ForkCommand,
+    GotoCommand,
+    IntoCommand,
+    MoveCommand,
+    ShowCommand,
+    StepTarget,
     completions,
-    order_of,
-    path_of,
-    step_as_value,
+    parse_command,
+    parse_round_path,
+    step_result_hint,
 )
+from cli.debugging.time_travel.repl import script_lines
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
+from thaiyyal.api.debugging.time_travel import parse_lineage
 from thaiyyal.client import ApiError, Event, NotRecorded
-from thaiyyal.moments import origin_of
 
 
 @pytest.mark.parametrize(
     ("line", "order"),
     [
-        ("next", Move(1)),
-        ("b  12", Move(-12)),
-        ("goto 12", Goto(12)),
-        ("goto last", Goto(None)),
-        ('goto "12"[3]', Goto(Named("12", (3,)))),
-        ("goto my step[2][0]", Goto(Named("my step", (2, 0)))),
-        ("goto discount [2]", Goto(Named("discount", (2,)))),
-        ("help fork", Fork(("--help",))),
-        ("into", Into(None)),
-        ("into 0", Into(0)),
-        ("show 7", Show(Named("7"))),
-        ("first\tnode.a  < 0", Ask("first", "node.a  < 0")),
-        ("next.page", Ask("value", "next.page")),
-        ("print next + 1", Ask("print", "next + 1")),
-        ("""fork --inputs '{"a": 5}'""", Fork(("--inputs", '{"a": 5}'))),
+        ("next", MoveCommand(1)),
+        ("b  12", MoveCommand(-12)),
+        ("goto 12", GotoCommand(12)),
+        ("goto last", GotoCommand(None)),
+        ('goto "12"[3]', GotoCommand(StepTarget("12", (3,)))),
+        ("goto my step[2][0]", GotoCommand(StepTarget("my step", (2, 0)))),
+        ("goto discount [2]", GotoCommand(StepTarget("discount", (2,)))),
+        ("help fork", ForkCommand(("--help",))),
+        ("into", IntoCommand(None)),
+        ("into 0", IntoCommand(0)),
+        ("show 7", ShowCommand(StepTarget("7"))),
+        ("first\tnode.a  < 0", ExpressionCommand("first", "node.a  < 0")),
+        ("next.page", ExpressionCommand("value", "next.page")),
+        ("print next + 1", ExpressionCommand("print", "next + 1")),
+        ("""fork --inputs '{"a": 5}'""", ForkCommand(("--inputs", '{"a": 5}'))),
         ("exit", "quit"),
     ],
 )
-def test_a_line_is_a_command_by_its_first_word_and_else_an_expression(line: str, order: Order) -> None:
-    assert order_of(line) == order
+def test_a_line_is_a_command_by_its_first_word_and_else_an_expression(line: str, order: DebugCommand) -> None:
+    assert parse_command(line) == order
 
 
 @pytest.mark.parametrize(
     "line", ["next + 1", "back 0", "next ²", "next " + "9" * 5000, "goto", "origin", "out > 3"]
 )
 def test_a_misused_command_says_how_it_is_evaluated_instead(line: str) -> None:
-    with pytest.raises(CannotDo, check=transcribed("print")):
-        order_of(line)
+    with pytest.raises(DebugCommandError, check=transcribed("print")):
+        parse_command(line)
 
 
 def test_a_round_is_read_in_every_spelling_that_is_shown() -> None:
-    assert [path_of(text) for text in ("2,0", "2.0", "[2][0]", "")] == [(2, 0)] * 3 + [()]
+    assert [parse_round_path(text) for text in ("2,0", "2.0", "[2][0]", "")] == [(2, 0)] * 3 + [()]
     with pytest.raises(ValueError, check=transcribed()):
-        path_of("-1")
+        parse_round_path("-1")
 
 
 def test_completion_offers_what_fits_the_place_in_the_line() -> None:
@@ -84,8 +84,10 @@ def test_completion_offers_what_fits_the_place_in_the_line() -> None:
 
 
 def test_a_step_that_is_typed_as_a_value_is_answered_with_its_expression() -> None:
-    assert step_as_value("discount[2].total", ["discount"]) == (transcribed("node.discount", "discount[2]"))
-    assert step_as_value("discounts", ["discount"]) is None
+    assert step_result_hint("discount[2].total", ["discount"]) == (
+        transcribed("node.discount", "discount[2]")
+    )
+    assert step_result_hint("discounts", ["discount"]) is None
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
@@ -97,7 +99,7 @@ def test_a_script_is_read_as_any_system_saves_it(encoding: str, end: str) -> Non
 
 def test_a_script_that_is_no_unicode_is_refused_at_its_line() -> None:
     saved = "# größe\nback\ngoto größe".encode("cp1252")
-    with pytest.raises(CannotDo, check=transcribed("3", "UTF-8")):
+    with pytest.raises(DebugCommandError, check=transcribed("3", "UTF-8")):
         list(script_lines(io.BufferedReader(io.BytesIO(saved))))
 
 
@@ -123,11 +125,11 @@ EVENTS = [
 
 
 def test_moves_within_a_round_pass_over_other_rounds_and_later_loops() -> None:
-    round = Named("outer", (1,))
-    assert [places.moved_within(EVENTS, round, 4, by) for by in (1, 2, 99, -99)] == [6, 7, 7, 3]
-    with pytest.raises(CannotDo, check=transcribed("outer[1]", "later")):
-        places.moved_within(EVENTS, round, 7, 1)
-    assert [places.loop_around(EVENTS, (1,), at).step for at in (7, 10)] == ["outer", "later"]
+    round = StepTarget("outer", (1,))
+    assert [navigation.move_within_round(EVENTS, round, 4, by) for by in (1, 2, 99, -99)] == [6, 7, 7, 3]
+    with pytest.raises(DebugCommandError, check=transcribed("outer[1]", "later")):
+        navigation.move_within_round(EVENTS, round, 7, 1)
+    assert [navigation.enclosing_loop(EVENTS, (1,), at).step for at in (7, 10)] == ["outer", "later"]
 
 
 def test_reminders_are_rounds_of_their_approval() -> None:
@@ -135,31 +137,39 @@ def test_reminders_are_rounds_of_their_approval() -> None:
         Event(1, "", "question_reminded", "boss", (), None, {}),
         Event(2, "", "step_scheduled", "tell", (0,), None, {}),
     ]
-    assert places.is_loop(told, Named("boss"))
-    assert places.loop_around(told, (0,), 2) == Named("boss", (0,))
+    assert navigation.is_loop(told, StepTarget("boss"))
+    assert navigation.enclosing_loop(told, (0,), 2) == StepTarget("boss", (0,))
 
 
 def test_a_step_without_its_round_is_that_of_the_nearest() -> None:
     heres = [(), (1,), (1, 1)]
-    assert [places.meant(EVENTS, Named("work"), here).path for here in heres] == [(0, 0), (1, 0), (1, 1)]
-    assert places.meant(EVENTS, Named("tiny", (1500,)), ()) == Named("tiny", (1500,))
-    with pytest.raises(CannotDo, check=transcribed("work[4]", "work[0][0]")):
-        places.meant(EVENTS, Named("work", (4,)), ())
-    with pytest.raises(CannotDo, check=transcribed("work")):
-        places.meant(EVENTS, Named("wrok"), ())
+    assert [navigation.resolve_step(EVENTS, StepTarget("work"), here).path for here in heres] == [
+        (0, 0),
+        (1, 0),
+        (1, 1),
+    ]
+    assert navigation.resolve_step(EVENTS, StepTarget("tiny", (1500,)), ()) == StepTarget("tiny", (1500,))
+    with pytest.raises(DebugCommandError, check=transcribed("work[4]", "work[0][0]")):
+        navigation.resolve_step(EVENTS, StepTarget("work", (4,)), ())
+    with pytest.raises(DebugCommandError, check=transcribed("work")):
+        navigation.resolve_step(EVENTS, StepTarget("wrok"), ())
 
 
 def test_a_round_of_a_loop_that_is_summed_up_is_seen_at_its_last_progress() -> None:
-    assert places.last_progress(EVENTS, Named("big", (1500,))) == EVENTS[-1]
-    assert places.last_progress(EVENTS, Named("outer", (7,))) is None
+    assert navigation.last_progress(EVENTS, StepTarget("big", (1500,))) == EVENTS[-1]
+    assert navigation.last_progress(EVENTS, StepTarget("outer", (7,))) is None
     told = [
         Event(5, "", "loop_progress", "big", (), None, {"done": done, "items": 2000}) for done in (2000, 1000)
     ]
-    assert [places.summed_at(EVENTS, each) for each in told] == [5, len(EVENTS)]
+    assert [navigation.event_with_all_rounds(EVENTS, each) for each in told] == [5, len(EVENTS)]
 
 
 def test_of_several_children_of_a_step_that_of_the_moment_is_entered() -> None:
-    assert [places.child_of(EVENTS, Named("call", (1,)), at) for at in (1, 10, 12)] == ["one", "one", "two"]
+    assert [navigation.child_of(EVENTS, StepTarget("call", (1,)), at) for at in (1, 10, 12)] == [
+        "one",
+        "one",
+        "two",
+    ]
 
 
 def test_nothing_that_a_node_has_sent_steers_the_terminal_or_is_wider() -> None:
@@ -173,17 +183,17 @@ def test_nothing_that_a_node_has_sent_steers_the_terminal_or_is_wider() -> None:
         "step": nasty,
         "event": 3,
     }
-    origin = origin_of(line | {"from": [line | {"more": True}]})
-    for shown in wording.origin_lines(origin, 60):
+    origin = parse_lineage(line | {"from": [line | {"more": True}]})
+    for shown in formatting.lineage_lines(origin, 60):
         assert shown.isprintable()
         assert cell_len(shown) <= 60
-    assert wording.short(nasty, None) == '"a\\u001b[2J\\n\\u009b\\u202e\\ud83d' + "漢" * 200 + '"'
+    assert formatting.one_line_value(nasty, None) == '"a\\u001b[2J\\n\\u009b\\u202e\\ud83d' + "漢" * 200 + '"'
 
 
 def test_the_caret_stays_under_its_place_behind_wide_letters_and_in_a_long_line() -> None:
     def told(expression: str) -> list[str]:
         problem = {"detail": "expression: no", "position": expression.index("$")}
-        return wording.refusal_lines(ApiError(422, problem), expression, 60)[1:]
+        return formatting.api_error_lines(ApiError(422, problem), expression, 60)[1:]
 
     for text, caret in map(told, ["'漢字'\t+ $", "1 + " * 100 + "$ + 1"]):
         assert cell_len(text.partition("$")[0]) == caret.index("^") < 60
@@ -201,7 +211,7 @@ def test_what_is_not_recorded_is_told_plainly(
     last_event: int, exact_until: int | None, said: Transcribed
 ) -> None:
     error = NotRecorded(409, {"code": "not_recorded", "last_event": last_event, "exact_until": exact_until})
-    assert wording.refusal_lines(error, None, None)[0] == said
+    assert formatting.api_error_lines(error, None, None)[0] == said
 
 
 @pytest.mark.parametrize(

@@ -17,12 +17,12 @@ import pytest
 from msgspec.structs import replace
 from pyrage import x25519
 
-from cli import bundle_files
-from cli.bundle_files import names_a_file, new_file, open_bundle
-from cli.bundle_seals import recipients_of, sealed
-from cli.debug.of_bundle import OfBundle
-from node.bundles.file import packed, unpacked
+from cli.debugging import bundle_files
+from cli.debugging.bundle_encryption import encrypt_bundle, parse_recipients
+from cli.debugging.bundle_files import create_private_file, is_bundle_path, open_bundle
+from cli.debugging.time_travel.bundle_client import BundleClient
 from node.coordinator.replay.process import limits
+from node.features.debugging.bundles.format.file import pack_bundle, unpack_bundle
 from tests import bundles_rig
 from tests.marked import flow, step
 from tests.transcripts import transcribed
@@ -42,14 +42,14 @@ def bundle():
 @pytest.fixture
 def incident(bundle, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    Path("incident.tnx").write_bytes(packed(bundle))
+    Path("incident.tnx").write_bytes(pack_bundle(bundle))
     return Path("incident.tnx")
 
 
 @pytest.fixture
 def debug(command, monkeypatch):
     """With these lines on its standard input. Whatever would ask a node fails."""
-    monkeypatch.setattr("cli.questions.connected", None)
+    monkeypatch.setattr("cli.common.node_calls.open_client", None)
 
     def run(*arguments, lines=()):
         typed = io.BufferedReader(io.BytesIO("\n".join(lines).encode()))
@@ -106,7 +106,7 @@ async def test_stand_ins_masks_missing_children_and_edits_are_told(debug, incide
         left_out={child: "it is kept no longer"},
     )
     masked = changed(
-        packed(lacking), "recording.json", lambda it: it["record"]["context"].update(a="[payment]")
+        pack_bundle(lacking), "recording.json", lambda it: it["record"]["context"].update(a="[payment]")
     )
     incident.write_bytes(masked)
     status, out, err = await debug(incident, "--json", lines=["inputs.a", "into ship"])
@@ -119,7 +119,7 @@ async def test_no_text_of_a_file_steers_the_terminal(debug, incident):
     evil = "\x1b]0;x\x07\x9b2J"
     workflow = flow(step("a", "expression", expression="inputs"))
     made = await asyncio.to_thread(bundles_rig.bundle_of, workflow, {evil: evil})
-    incident.write_bytes(packed(replace(made, values=(evil,), masked=(evil,), left_out={evil: evil})))
+    incident.write_bytes(pack_bundle(replace(made, values=(evil,), masked=(evil,), left_out={evil: evil})))
     for more in ((), ("--json",)):
         _, out, err = await debug(incident, *more, lines=["show", "back", "inputs", "origin inputs", "fork"])
         assert "\\u009b2J" in out, err
@@ -146,9 +146,9 @@ async def test_an_event_that_no_execution_has_gives_a_reason(debug, incident):
 async def test_an_endless_expression_is_broken_off_or_ends_by_itself_and_the_next_is_answered(
     bundle, monkeypatch
 ):
-    with OfBundle(bundle) as recorded:
+    with BundleClient(bundle) as recorded:
         await recorded.at(ID)
-        pid = recorded._computing._pid
+        pid = recorded._process._pid
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.1):
                 await recorded.evaluate(ID, ENDLESS)
@@ -161,9 +161,9 @@ async def test_an_endless_expression_is_broken_off_or_ends_by_itself_and_the_nex
 
 
 async def test_its_process_has_bounded_memory_and_nothing_of_the_command_open(bundle):
-    with OfBundle(bundle) as recorded:
+    with BundleClient(bundle) as recorded:
         await recorded.at(ID)
-        own = Path(f"/proc/{recorded._computing._pid}")
+        own = Path(f"/proc/{recorded._process._pid}")
         has = int((own / "statm").read_text().split()[0]) * resource.getpagesize()
         assert 0 < resource.prlimit(int(own.name), resource.RLIMIT_AS)[1] <= has + 2 * limits.memory_bytes_max
         assert {os.readlink(each)[:7] for each in (own / "fd").iterdir()} == {"/dev/nu", "socket:"}
@@ -201,7 +201,7 @@ async def test_wrong_files_and_options_are_refused_before_a_node_is_asked(
 
 def test_a_file_that_is_called_like_an_id_needs_a_slash(incident):
     Path("0001a2").touch()
-    assert [names_a_file(each) for each in ("0001a2", "./0001a2", "nothing", "A.TNX")] == [
+    assert [is_bundle_path(each) for each in ("0001a2", "./0001a2", "nothing", "A.TNX")] == [
         False,
         True,
         False,
@@ -217,7 +217,7 @@ def test_an_endless_file_is_not_read_to_its_end(monkeypatch):
 
 def test_a_file_is_written_whole_or_not_at_all_for_its_owner_and_over_none_that_has_come_meanwhile(incident):
     def write(name, meanwhile, *, replaces=False):
-        with new_file(name, replaces=replaces) as file:
+        with create_private_file(name, replaces=replaces) as file:
             file.write(b"ours")
             meanwhile()
 
@@ -252,11 +252,11 @@ def key_of(name, encoding="utf-8"):
 def test_age_opens_what_is_sealed_for_its_keys_and_those_of_ssh(incident):
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "bob"], check=True)
     data = incident.read_bytes()
-    incident.write_bytes(sealed(data, recipients_of([key_of("ann"), "bob.pub"])))
+    incident.write_bytes(encrypt_bundle(data, parse_recipients([key_of("ann"), "bob.pub"])))
     assert b"versions.json" not in incident.read_bytes()
     for name in ("ann", "bob"):
         assert age("-d", "-i", name, incident) == data
-        assert open_bundle(str(incident), [name]) == unpacked(data)
+        assert open_bundle(str(incident), [name]) == unpack_bundle(data)
 
 
 @needs_age
@@ -280,7 +280,7 @@ def test_why_a_sealed_one_stays_shut_is_told_and_no_secret_is(incident, monkeypa
         assert "HIDDEN" not in refused.value.message
         return refused.value.message
 
-    for_ann = sealed(incident.read_bytes(), recipients_of([key_of("ann")]))
+    for_ann = encrypt_bundle(incident.read_bytes(), parse_recipients([key_of("ann")]))
     Path("ann.pub").write_text(key_of("bob"))
     Path("broken").write_text("AGE-SECRET-KEY-1HIDDEN")
     assert why(for_ann) == transcribed("--identity")

@@ -14,8 +14,8 @@ from unittest.mock import patch
 import click
 import pytest
 
-from cli.agreements import moment_text, tell_waits
-from cli.commands import load, names
+from cli.approvals.change_request_output import local_time_text, print_pending_approval
+from cli.command_registry import command_names, load_command
 from tests.decisions_rig import Deciding, deciding, token
 from tests.scenario.level2.test_decisions import waits
 from tests.transcripts import transcribed
@@ -175,7 +175,7 @@ def test_times_are_told_as_people_say_them() -> None:
         ("2026-05-31T00:00", "tomorrow 00:00"),
         ("2026-06-01T09:30", "Mon 2026-06-01 09:30"),
     ):
-        assert moment_text(here(time).isoformat(), here("2026-05-30T12:00")) == text
+        assert local_time_text(here(time).isoformat(), here("2026-05-30T12:00")) == text
 
 
 NEVER_HELD = """
@@ -212,7 +212,7 @@ def every_command(words: str, command: click.Command | None) -> Iterator[tuple[s
 
 
 def test_every_command_that_changes_something_can_wait_and_be_urgent() -> None:
-    options = dict(each for name in names() for each in every_command(name, load(name)))
+    options = dict(each for name in command_names() for each in every_command(name, load_command(name)))
     lacking = {name for name, has in options.items() if "--node" in has and not {"--wait", "--urgent"} <= has}
     assert lacking == {name.strip() for name in NEVER_HELD.split(",")}, "give it `held_options`"
 
@@ -222,7 +222,9 @@ async def start_waiting(command: Awaitable[Result], count: int = 1) -> asyncio.F
 
     The command prints nothing about a request that is decided before its first poll.
     """
-    with patch("cli.held.tell_waits", wraps=tell_waits) as announcements:
+    with patch(
+        "cli.common.approval_options.print_pending_approval", wraps=print_pending_approval
+    ) as announcements:
         running = asyncio.ensure_future(command)
         await until(lambda: announcements.call_count >= count or running.done())
     assert not running.done(), running.result()
@@ -376,7 +378,7 @@ async def test_why_names_what_holds_a_call_and_what_permits_it(asked_by: As) -> 
         "root/admins", "access", "ask", "author", "--who", "sue", "--for", "1h", "--why", "INC-812"
     )
     [grant] = json.loads((await asked_by("root/admins", "access", "grants", "--json")).out)
-    id, end = grant["id"], moment_text(grant["until"])
+    id, end = grant["id"], local_time_text(grant["until"])
     assert given.err.replace(id, "<grant>") == transcribed("sue", "author", end, "<grant>")
     assert f"\t{end}\t" in (await asked_by("root/admins", "access", "grants")).out
     permitted = await why("sue/support", "workflows:write", "payout")

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from cli.dev_cluster import Development, _as_typed, make_children
-from cli.processes import log_line, log_tail
+from cli.server.dev_cluster import DevCluster, _command_text, create_dev_nodes
+from cli.server.processes import log_line, log_tail
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 
@@ -18,7 +18,7 @@ BASE = 15000 + os.getpid() % 8000  # tests side by side do not ask for the same 
 
 
 def test_every_node_gets_ports_and_a_directory_of_its_own(tmp_path: Path) -> None:
-    children = make_children(tmp_path, 5, api_port=BASE)
+    children = create_dev_nodes(tmp_path, 5, api_port=BASE)
     ports = [port for child in children for port in (child.ports.api, child.ports.cluster)]
     assert len(set(ports)) == 10
     assert [child.directory for child in children] == [tmp_path / f"n{number}" for number in range(1, 6)]
@@ -26,10 +26,10 @@ def test_every_node_gets_ports_and_a_directory_of_its_own(tmp_path: Path) -> Non
 
 
 def test_the_next_time_has_the_same_ports_and_no_fewer_nodes(tmp_path: Path) -> None:
-    before = make_children(tmp_path, 3, api_port=BASE)
-    after = make_children(tmp_path, 4, api_port=BASE)
+    before = create_dev_nodes(tmp_path, 3, api_port=BASE)
+    after = create_dev_nodes(tmp_path, 4, api_port=BASE)
     assert [child.ports for child in after[:3]] == [child.ports for child in before]
-    assert len(make_children(tmp_path, 1, api_port=BASE)) == 4
+    assert len(create_dev_nodes(tmp_path, 1, api_port=BASE)) == 4
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"n1": 5}', '{"n1": {"api": 1}}'])
@@ -45,40 +45,42 @@ async def test_a_directory_that_says_something_else_is_one_line(
 def test_ports_follow_each_other_and_what_is_in_use_is_left_out(
     tmp_path: Path, kind: socket.SocketKind
 ) -> None:
-    free = make_children(tmp_path, 1, api_port=BASE)[0].ports
+    free = create_dev_nodes(tmp_path, 1, api_port=BASE)[0].ports
     with socket.socket(socket.AF_INET, kind) as taken:
         taken.bind(("127.0.0.1", free.cluster))
         (tmp_path / "other").mkdir()
-        first, second = (child.ports for child in make_children(tmp_path / "other", 2, api_port=free.api))
+        first, second = (child.ports for child in create_dev_nodes(tmp_path / "other", 2, api_port=free.api))
     assert first.api > free.api
     assert (first.cluster, (second.api - first.api) % 10) == (first.api + 1, 0)
 
 
 async def test_the_first_founds_and_the_others_join_it(tmp_path: Path) -> None:
-    children = make_children(tmp_path, 4, api_port=BASE)
-    development = Development(children, 1, ["--slots", "1"], verbose=False)
+    children = create_dev_nodes(tmp_path, 4, api_port=BASE)
+    development = DevCluster(children, 1, ["--slots", "1"], verbose=False)
     lines = [development._command(child) for child in children]
     assert "--join" not in lines[0]
     assert lines[1][lines[1].index("--join") + 1] == children[0].cluster
     assert lines[3][lines[3].index("--join") + 1] == ",".join(child.cluster for child in children[:3])
     assert ["--role" in line for line in lines] == [False, False, False, True]
     assert all("--token" not in line for line in lines)
-    assert _as_typed(lines[0]).startswith(f"thaiyyal-node start --data-dir {tmp_path}/n1 --api 127.0.0.1:")
+    assert _command_text(lines[0]).startswith(
+        f"thaiyyal-node start --data-dir {tmp_path}/n1 --api 127.0.0.1:"
+    )
 
 
 async def test_the_end_of_a_node_is_told_with_the_line_that_starts_it_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    children = make_children(tmp_path, 2, api_port=BASE)
-    development = Development(children, 0, [], verbose=False)
+    children = create_dev_nodes(tmp_path, 2, api_port=BASE)
+    development = DevCluster(children, 0, [], verbose=False)
     children[0].process = await asyncio.create_subprocess_exec("sleep", "60")
     children[1].process = await asyncio.create_subprocess_exec("sleep", "60")
     children[1].process.kill()
     await development._watch(children[1])
     err = capsys.readouterr().err
     assert err == transcribed("n2", "SIGKILL", "2", "--data-dir")
-    children[0].watching = asyncio.create_task(development._watch(children[0]))
-    await development._end_all()
+    children[0].watch_task = asyncio.create_task(development._watch(children[0]))
+    await development._stop_all()
     assert children[0].process.returncode == -15
     assert "n1" not in capsys.readouterr().err  # its end was asked for
 
@@ -96,12 +98,12 @@ async def test_its_nodes_get_the_stores_of_secrets_and_the_private_network(
 ) -> None:
     lines: list[list[str]] = []
 
-    async def run(self: Development) -> int:
+    async def run(self: DevCluster) -> int:
         lines.extend(map(self._command, self._children))
         return 0
 
-    monkeypatch.setattr(Development, "run", run)
-    monkeypatch.setattr("cli.commands.dev.live_as_child_of_process_1", lambda: None)
+    monkeypatch.setattr(DevCluster, "run", run)
+    monkeypatch.setattr("cli.server.commands.dev.fork_if_pid_1", lambda: None)
     stores = tmp_path / "stores.json"
     stores.write_text("{}")
     await command("dev", "--api-port", str(BASE), "--secret-stores", str(stores), "--allow-private")

@@ -10,14 +10,15 @@ from typing import Any
 
 import pytest
 
-from cli.agreements import moment_text
-from cli.findings import Finding
-from cli.health import Facts, examine
-from cli.probes import closed_ports, data_directory, sync_s
-from node.coordinator.leader.standing import WaitingReason
+from cli.approvals.change_request_output import local_time_text
+from cli.doctor.cluster_checks import HealthFacts, examine
+from cli.doctor.findings import HealthFinding
+from cli.doctor.probes import closed_ports, data_directory, sync_s
+from node.coordinator.leader.scheduling.queue_position import WaitingReason
 from node.errors import Unavailable
-from node.features.blockers.questions import ListBlockers
-from node.features.blockers.report import Blockers
+from node.features.executions.blockers.queries import ListBlockers
+from node.features.executions.blockers.report import Blockers
+from node.language.messages import ResourceSize
 from tests.api_cluster import leader as leader
 from tests.api_cluster import override_member, override_view, serve_member
 from tests.api_cluster import rig as rig
@@ -26,10 +27,9 @@ from tests.cluster_rig import Rig
 from tests.embedded_node import Tenant
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
-from thaiyyal.cluster import Cluster, Member
-from thaiyyal.decisions import Decision
-from thaiyyal.schedules import Calendar
-from workflow.messages import Size
+from thaiyyal.api.approvals.decisions import ChangeRequest
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.api.triggers.schedules import Calendar
 
 GIB = 1024**3
 CLUSTER = Cluster(
@@ -53,7 +53,7 @@ def member(node_id: str, **fields: Any) -> Member:
 
 TOLD = {"python": {"version": "3.12.8", "fast": True}, "modules": []}
 MEMBERS = (member("n1", vote="leader"), member("n2"), member("n3"))
-WELL = Facts(
+WELL = HealthFacts(
     status=STATUS,
     cluster=CLUSTER,
     members=MEMBERS,
@@ -66,7 +66,7 @@ WELL = Facts(
 )
 
 
-URGENT = Decision(
+URGENT = ChangeRequest(
     "rq-17",
     "registerWorkflow",
     "workflow payout",
@@ -88,7 +88,7 @@ def closed_until(day: str | None) -> Calendar:
     return Calendar("office" if day else "shop", definition, 1, "", "anna", ("nightly",))
 
 
-def found(facts: Facts, check: str) -> Finding:
+def found(facts: HealthFacts, check: str) -> HealthFinding:
     [finding] = [finding for finding in examine(facts) if finding.check == check]
     return finding
 
@@ -114,7 +114,7 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
             replace(WELL, urgent=[URGENT]),
             "agreements",
             "warn",
-            ["rq-17", "jwt:art", "INC-812", moment_text(URGENT.until)],
+            ["rq-17", "jwt:art", "INC-812", local_time_text(URGENT.until)],
         ),
         (
             replace(WELL, calendars=[closed_until("2025-12-31")]),
@@ -230,8 +230,8 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
                                 waiting=1,
                                 workers_fitting=0,
                                 slots_free=0,
-                                size=Size(2000, 12 << 30),
-                            ).shown(),
+                                size=ResourceSize(2000, 12 << 30),
+                            ).to_stats(),
                         ]
                     },
                 },
@@ -243,7 +243,7 @@ def test_a_cluster_that_is_well_has_no_warning() -> None:
     ],
 )
 def test_each_illness_is_found_and_says_what_to_do(
-    facts: Facts, check: str, verdict: str, values: list[str]
+    facts: HealthFacts, check: str, verdict: str, values: list[str]
 ) -> None:
     finding = found(facts, check)
     assert (finding.verdict, finding.text) == (verdict, transcribed(*values)), finding
@@ -265,7 +265,7 @@ def test_each_illness_is_found_and_says_what_to_do(
         (replace(WELL, calendars=[closed_until(None)]), "closed days"),
     ],
 )
-def test_what_is_within_bounds_is_no_illness(facts: Facts, check: str) -> None:
+def test_what_is_within_bounds_is_no_illness(facts: HealthFacts, check: str) -> None:
     assert found(facts, check).verdict == "ok"
 
 
@@ -276,7 +276,7 @@ ALONE = replace(
     members=(member("n1", lag_entries=None), member("n2", status="down"), member("n3", status="unknown")),
     clocks={"n1": 0.0}, clock_errors={},
 )  # fmt: skip
-NOBODY = Facts(status=STATUS, cluster_error="no leader for 10 s")
+NOBODY = HealthFacts(status=STATUS, cluster_error="no leader for 10 s")
 
 
 @pytest.mark.parametrize(
@@ -289,7 +289,7 @@ NOBODY = Facts(status=STATUS, cluster_error="no leader for 10 s")
             "python", "python steps", "replication", "queues", "certificates"}),
     ],
 )  # fmt: skip
-def test_what_could_not_be_checked_gets_no_tick(facts: Facts, ticked: set[str]) -> None:
+def test_what_could_not_be_checked_gets_no_tick(facts: HealthFacts, ticked: set[str]) -> None:
     assert {finding.check for finding in examine(facts) if finding.verdict == "ok"} == ticked
 
 
@@ -354,22 +354,22 @@ LOADING = replace(
 
 
 def test_a_tenant_without_connect_rules_and_nodes_without_walls_are_only_noted() -> None:
-    facts = replace(LOADING, reach=OPEN)
+    facts = replace(LOADING, egress_log=OPEN)
     steps, walls = found(facts, "python steps"), found(facts, "walls")
     assert (steps.verdict, walls.verdict) == ("unknown", "unknown")
     assert steps.text == transcribed()
     assert walls.text == transcribed("n1")
-    assert "walls" not in {each.check for each in examine(replace(WELL, reach=OPEN))}
+    assert "walls" not in {each.check for each in examine(replace(WELL, egress_log=OPEN))}
 
 
 def test_a_tenant_behind_walls_needs_a_node_that_has_them_if_it_has_python_steps() -> None:
     reach = OPEN | {"behind_walls": True, "tenants_behind_walls": ["shop"]}
-    walls = found(replace(LOADING, reach=reach), "walls")
+    walls = found(replace(LOADING, egress_log=reach), "walls")
     assert walls.verdict == "fail"
     assert walls.text == transcribed()
-    assert found(replace(LOADING, reach=reach, statuses={"n1": TOLD}), "walls").verdict == "unknown"
+    assert found(replace(LOADING, egress_log=reach, statuses={"n1": TOLD}), "walls").verdict == "unknown"
     members = (*LOADING.members, member("n2", has_walls=True))
-    fixed = replace(LOADING, reach=reach | {"nodes_with_walls": 1}, members=members)
+    fixed = replace(LOADING, egress_log=reach | {"nodes_with_walls": 1}, members=members)
     assert (found(fixed, "walls").verdict, found(fixed, "walls").text) == ("ok", transcribed("n2", "n1"))
     assert found(fixed, "python steps").verdict == "ok"
 

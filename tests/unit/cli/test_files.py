@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
-from node.api.questions import Signal
-from node.features.steering.questions import Operate
+from node.api.shared.queries import SendSignal
+from node.features.executions.control.queries import OperateOnExecution
+from node.language.codec import decode
 from tests.api_server import DEAD, Served
 from tests.dead_letters import shop
 from tests.features.steering.test_signals import started, then_signal
 from tests.releases_rig import giving
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
-from workflow.codec import decode
 
 YAML = """# one step
 workflow_id: w
@@ -205,13 +205,17 @@ async def test_values_of_signals_skips_and_forks_come_from_files_too(
     )
     for payload in ("@order.json", "@sales.csv", '{"n": 2}'):
         assert (await command("signal", execution_id, "go", "--payload", payload, *node)).status == 0
-    assert [decode(each.payload) for each in served.engine.received(Signal)] == [{"n": 1.0}, CSV, {"n": 2.0}]
+    assert [decode(each.payload) for each in served.engine.received(SendSignal)] == [
+        {"n": 1.0},
+        CSV,
+        {"n": 2.0},
+    ]
     assert (await command("signal", execution_id, "go", "--payload", "no json", *node)).status == 2
     assert (await command("skip", execution_id, "pay", "--value", "@order.json", *node)).status == 0
     await command(
         "fork", execution_id, "pay", "--inputs", "@order.json", "--result", "order=@sales.csv", *node
     )
-    skip, fork = [each.operation for each in served.engine.received(Operate)]
+    skip, fork = [each.operation for each in served.engine.received(OperateOnExecution)]
     assert decode(skip.value) == decode(fork.inputs) == {"n": 1.0}
     assert decode(fork.results["order"]) == CSV
 

@@ -1,4 +1,4 @@
-"""cli/commands/: a file there is a command, and no list names it."""
+"""Tests that each file in a `commands` folder of `cli/` is a command, without being listed anywhere."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.why import SECTION
+from cli.executions.commands.why import SECTION
 from tests.transcripts import transcribed
 
 ROOT = Path(__file__).parents[3]
@@ -27,7 +27,7 @@ def command():
 '''
 PROGRAM = """
 import atexit, sys
-atexit.register(lambda: print(*(name for name in sys.modules if name.startswith("cli.commands.")), file=sys.stderr))
+atexit.register(lambda: print(*(name for name in sys.modules if ".commands." in name), file=sys.stderr))
 from cli.main import main
 main()
 """
@@ -48,7 +48,7 @@ def run(place: Path, *arguments: str, **variables: str) -> subprocess.CompletedP
 
 @pytest.mark.parametrize("packed", [False, True], ids=["folder", "zip"])
 def test_a_file_that_is_added_is_a_command(copy: Path, packed: bool) -> None:
-    (copy / "cli" / "commands" / "release_notes.py").write_text(NOTES.replace("<section>", repr(SECTION)))
+    (copy / "cli/kv/commands/release_notes.py").write_text(NOTES.replace("<section>", repr(SECTION)))
     place = Path(shutil.make_archive(str(copy / "packed"), "zip", copy, "cli")) if packed else copy
     [section] = [each for each in run(place, "--help").stdout.split("\n\n") if "\n  release-notes " in each]
     assert section.splitlines()[0] == f"{SECTION}:"
@@ -58,7 +58,7 @@ def test_a_file_that_is_added_is_a_command(copy: Path, packed: bool) -> None:
 
 
 def test_a_command_that_is_taken_away_leaves_no_trace(copy: Path) -> None:
-    (copy / "cli" / "commands" / "audit.py").unlink()
+    (copy / "cli/audit/commands/audit.py").unlink()
     shown = run(copy, "--help")
     assert (shown.returncode, "audit" in shown.stdout, "Keep copies:" in shown.stdout) == (0, False, True)
     assert run(copy, "audit").returncode == 2
@@ -73,10 +73,10 @@ def test_a_command_that_is_taken_away_leaves_no_trace(copy: Path) -> None:
     ],
 )
 def test_a_file_that_lacks_something_is_named(copy: Path, text: str, argument: str, lacks: str) -> None:
-    (copy / "cli" / "commands" / "notes.py").write_text(text)
+    (copy / "cli/kv/commands/notes.py").write_text(text)
     refused = run(copy, argument)
     assert refused.returncode == 1
-    assert refused.stderr == transcribed("cli/commands/notes.py", lacks)
+    assert refused.stderr == transcribed("cli/kv/commands/notes.py", lacks)
 
 
 def test_help_and_completion_load_no_command() -> None:
@@ -86,4 +86,4 @@ def test_help_and_completion_load_no_command() -> None:
     completed = run(ROOT, **words)
     assert ("plain,redrive" in completed.stdout, "plain,retry" in completed.stdout) == (False, True)
     assert completed.stderr == "\n"
-    assert run(ROOT, "kv", "--help").stderr == "cli.commands.kv\n"
+    assert run(ROOT, "kv", "--help").stderr == "cli.kv.commands.kv\n"

@@ -8,32 +8,37 @@ from datetime import datetime
 import pytest
 from click.testing import CliRunner
 
-from cli.commands import breakpoints
-from cli.debug.orders import CannotDo, LetGo, Named, order_of
-from cli.held_steps import clock_text
+from cli.debugging.commands import breakpoints
+from cli.debugging.paused_steps import clock_text
+from cli.debugging.time_travel.command_parser import (
+    DebugCommandError,
+    ResumeCommand,
+    StepTarget,
+    parse_command,
+)
 from tests.transcripts import Transcribed, note_command, transcribed
 
 
 @pytest.mark.parametrize(
     ("line", "order"),
     [
-        ("continue", LetGo("continue", None)),
-        ("continue charge[2]", LetGo("continue", Named("charge", (2,)))),
-        ('continue --input {"a": "b --input c"}', LetGo("continue", None, '{"a": "b --input c"}')),
-        ("continue pay--now --input='[1, 2]'", LetGo("continue", Named("pay--now"), "[1, 2]")),
-        ('skip "my step" --value @~/a b.json', LetGo("skip", Named("my step"), "@~/a b.json")),
+        ("continue", ResumeCommand("continue", None)),
+        ("continue charge[2]", ResumeCommand("continue", StepTarget("charge", (2,)))),
+        ('continue --input {"a": "b --input c"}', ResumeCommand("continue", None, '{"a": "b --input c"}')),
+        ("continue pay--now --input='[1, 2]'", ResumeCommand("continue", StepTarget("pay--now"), "[1, 2]")),
+        ('skip "my step" --value @~/a b.json', ResumeCommand("skip", StepTarget("my step"), "@~/a b.json")),
     ],
 )
-def test_the_value_for_a_held_step_is_the_rest_of_the_line(line: str, order: LetGo) -> None:
-    assert order_of(line) == order
+def test_the_value_for_a_held_step_is_the_rest_of_the_line(line: str, order: ResumeCommand) -> None:
+    assert parse_command(line) == order
 
 
 @pytest.mark.parametrize(
     "line", ["continue --input", "continue --value 1", "skip a --input 1", "skip --help"]
 )
 def test_a_wrong_option_lets_nothing_go(line: str) -> None:
-    with pytest.raises(CannotDo, check=transcribed()):
-        order_of(line)
+    with pytest.raises(DebugCommandError, check=transcribed()):
+        parse_command(line)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Tests of the lines in which `members` and `doctor` report how each node enforces resource limits."""
 
-from cli.members import limits_lines
+from cli.cluster.member_output import limits_lines
 from tests.transcripts import transcribed
 from tests.unit.cli.test_doctor import member
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cli.new_package import new_command
+from cli.integrations.package_scaffold import new_command
 from tests.transcripts import note_command, transcribed
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from cli.output import (
+from cli.ui.output import (
     StepBoard,
     StepCount,
     age_text,
@@ -21,8 +21,8 @@ from cli.output import (
     value_text,
 )
 from tests.transcripts import transcribed
-from thaiyyal.answers import ExecutionError
 from thaiyyal.client import Event, Execution, Step
+from thaiyyal.models import ExecutionError
 
 
 def seen(board: Any, width: int = 100, *, soft_wrap: bool = False) -> str:

@@ -9,21 +9,23 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cli.fleets import CommandFleet
-from cli.placing import Need, Node, Shape, Supply
-from cli.pool_options import read_pools
-from cli.pool_scaler import Kind, PoolScaler, price_of
-from cli.pools import Pools, unfit
-from node.coordinator.state.prices import Chooser, NodePrice, Prices
-from node.worker.scaling import Bounds
+from cli.queues.bin_packing import NodeProfile, PoolNode, PoolSupply, WorkDemand
+from cli.queues.fleets import CommandFleet
+from cli.queues.pool_options import read_pools
+from cli.queues.pool_scaler import ManagedPool, PoolScaler, price_of
+from cli.queues.pool_sizing import PoolSizer, unschedulable_demands
+from node.coordinator.state.cost.prices import NodePrice, PriceLookup, Prices
+from node.language.policies.resources import GIB
+from node.worker.autoscaling.scaler import ScalingLimits
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli.conftest import Command
 from tests.unit.cli.test_autoscale import worker
-from workflow.resources import GIB
 
 SMALL = {"cpu": 4000, "memory": 8 * GIB}
-SPOT = Shape(labels={"class": "spot", "preemptible": "true"}, slots=2, offer=SMALL)
-STANDARD = Shape(labels={"class": "standard"}, slots=2, offer={"cpu": 8000, "memory": 32 * GIB, "gpu": 1})
+SPOT = NodeProfile(labels={"class": "spot", "preemptible": "true"}, slots=2, offer=SMALL)
+STANDARD = NodeProfile(
+    labels={"class": "standard"}, slots=2, offer={"cpu": 8000, "memory": 32 * GIB, "gpu": 1}
+)
 THREE_GIB = {"cpu": 1000, "memory": 3 * GIB}
 
 
@@ -31,24 +33,26 @@ class World:
     """Two pools, spot the cheaper; nodes come at once, but for the kinds that are `out`."""
 
     def __init__(self, spot: int = 0, standard: int = 0, least: int = 0) -> None:
-        self.nodes = {"spot": [Node(SPOT)] * spot, "standard": [Node(STANDARD)] * standard}
-        self.pools = Pools({"spot": spot, "standard": standard}, grow_after_s=3, shrink_after_s=60)
+        self.nodes = {"spot": [PoolNode(SPOT)] * spot, "standard": [PoolNode(STANDARD)] * standard}
+        self.pools = PoolSizer({"spot": spot, "standard": standard}, grow_after_s=3, shrink_after_s=60)
         self.least, self.now = least, 0
         self.out: set[str] = set()
-        self.others: list[Node] = []
+        self.others: list[PoolNode] = []
 
-    def supplies(self) -> list[Supply]:
+    def supplies(self) -> list[PoolSupply]:
         return [
-            Supply(name="spot", shape=SPOT, nodes=self.nodes["spot"], least=0, most=6),
-            Supply(name="standard", shape=STANDARD, nodes=self.nodes["standard"], least=self.least, most=5),
+            PoolSupply(name="spot", shape=SPOT, nodes=self.nodes["spot"], least=0, most=6),
+            PoolSupply(
+                name="standard", shape=STANDARD, nodes=self.nodes["standard"], least=self.least, most=5
+            ),
         ]
 
-    def after(self, seconds: int, *needs: Need) -> tuple[int, ...]:
+    def after(self, seconds: int, *needs: WorkDemand) -> tuple[int, ...]:
         for _ in range(seconds):
             self.now += 1
-            self.pools.look(self.now, needs, self.others, self.supplies())
+            self.pools.update(self.now, needs, self.others, self.supplies())
             for each in self.supplies():
-                come = [] if each.name in self.out else [Node(each.shape)] * each.most
+                come = [] if each.name in self.out else [PoolNode(each.shape)] * each.most
                 self.nodes[each.name] = [*each.nodes, *come][: self.pools.pools[each.name].number]
         return tuple(pool.number for pool in self.pools.pools.values())
 
@@ -56,14 +60,14 @@ class World:
 @pytest.mark.parametrize(
     ("need", "numbers"),
     [
-        (Need(load=4), (3, 0)),
-        (Need(load=14), (6, 4)),
-        (Need(load=4, is_steady=True), (0, 3)),
-        (Need(load=1, labels={"class": "standard"}), (0, 1)),
-        (Need(load=5, size=THREE_GIB), (3, 0)),
-        (Need(load=2, size={"cpu": 1000, "memory": 12 * GIB}), (0, 1)),
-        (Need(load=2, size={**THREE_GIB, "gpu": 1}), (0, 2)),
-        (Need(load=10**9, size=THREE_GIB), (6, 5)),
+        (WorkDemand(load=4), (3, 0)),
+        (WorkDemand(load=14), (6, 4)),
+        (WorkDemand(load=4, is_steady=True), (0, 3)),
+        (WorkDemand(load=1, labels={"class": "standard"}), (0, 1)),
+        (WorkDemand(load=5, size=THREE_GIB), (3, 0)),
+        (WorkDemand(load=2, size={"cpu": 1000, "memory": 12 * GIB}), (0, 1)),
+        (WorkDemand(load=2, size={**THREE_GIB, "gpu": 1}), (0, 2)),
+        (WorkDemand(load=10**9, size=THREE_GIB), (6, 5)),
     ],
 )
 def test_the_cheapest_kind_that_can_take_it_is_started_once_the_need_has_lasted(need, numbers):
@@ -74,57 +78,60 @@ def test_the_cheapest_kind_that_can_take_it_is_started_once_the_need_has_lasted(
 
 def test_nodes_that_are_paid_for_anyway_are_filled_first():
     world = World(least=1)
-    world.others = [Node(Shape(labels={}, slots=2, offer={}))]
-    assert world.after(10, Need(load=2.8)) == (0, 1)
+    world.others = [PoolNode(NodeProfile(labels={}, slots=2, offer={}))]
+    assert world.after(10, WorkDemand(load=2.8)) == (0, 1)
 
 
 def test_the_next_kind_is_asked_after_two_minutes_and_goes_when_the_cheap_one_comes():
-    world, need = World(), Need(load=4)
+    world, need = World(), WorkDemand(load=4)
     world.out = {"spot"}
     assert world.after(124, need) == (3, 0)
     assert world.after(5, need) == (3, 3)
     assert world.after(600, need) == (3, 3)
     world.out = set()
     assert world.after(70, need) == (3, 1)
-    assert world.after(70, Need(load=3)) == (3, 0)
+    assert world.after(70, WorkDemand(load=3)) == (3, 0)
 
 
 def test_the_dearest_go_first():
     world = World(spot=4, standard=3)
-    assert world.after(60, Need(load=3)) == (4, 3)
-    assert world.after(1, Need(load=3)) == (3, 0)
+    assert world.after(60, WorkDemand(load=3)) == (4, 3)
+    assert world.after(1, WorkDemand(load=3)) == (3, 0)
 
 
 def test_a_dear_node_is_not_ended_in_the_hope_of_a_cheap_one():
     world = World(standard=2)
     world.out = {"spot"}
-    assert world.after(100, Need(load=2))[1] == 2
+    assert world.after(100, WorkDemand(load=2))[1] == 2
 
 
 def test_a_full_node_asks_for_no_other_until_something_waits_and_is_kept_while_steps_run():
     world, size = World(), {"cpu": 1000, "memory": 4 * GIB}
-    world.nodes["spot"], world.pools.pools["spot"].number = [Node(SPOT, {"cpu": 2000, "memory": 8 * GIB})], 1
-    assert world.after(200, Need(size=size, running=2)) == (1, 0)
-    assert world.after(4, Need(size=size, running=2, waiting=1, load=1)) == (2, 0)
+    world.nodes["spot"], world.pools.pools["spot"].number = (
+        [PoolNode(SPOT, {"cpu": 2000, "memory": 8 * GIB})],
+        1,
+    )
+    assert world.after(200, WorkDemand(size=size, running=2)) == (1, 0)
+    assert world.after(4, WorkDemand(size=size, running=2, waiting=1, load=1)) == (2, 0)
 
 
 def test_a_step_that_fits_in_no_gap_gets_a_node():
     world = World(spot=2)
-    world.nodes["spot"] = [Node(SPOT, THREE_GIB)] * 2
-    big = Need(size={"cpu": 1000, "memory": 7 * GIB}, waiting=1, load=1)
-    assert world.after(4, Need(size=THREE_GIB, running=2), big) == (3, 0)
+    world.nodes["spot"] = [PoolNode(SPOT, THREE_GIB)] * 2
+    big = WorkDemand(size={"cpu": 1000, "memory": 7 * GIB}, waiting=1, load=1)
+    assert world.after(4, WorkDemand(size=THREE_GIB, running=2), big) == (3, 0)
 
 
 def test_what_no_pool_can_take_starts_nothing():
-    world, need = World(), Need(size={"cpu": 1000, "memory": 64 * GIB}, waiting=9, load=9)
+    world, need = World(), WorkDemand(size={"cpu": 1000, "memory": 64 * GIB}, waiting=9, load=9)
     assert world.after(300, need) == (0, 0)
-    assert unfit([need, Need(waiting=1)], [], world.supplies()) == [need]
+    assert unschedulable_demands([need, WorkDemand(waiting=1)], [], world.supplies()) == [need]
 
 
 @settings(max_examples=10, deadline=None)
 @given(st.floats(0, 20), st.floats(0, 8), st.integers(0, 6), st.integers(0, 5))
 def test_a_steady_load_ends_in_numbers_that_stay(reads, writes, spot, standard):
-    world, needs = World(spot, standard), (Need(load=reads), Need(load=writes, is_steady=True))
+    world, needs = World(spot, standard), (WorkDemand(load=reads), WorkDemand(load=writes, is_steady=True))
     settled = world.after(200, *needs)
     assert {world.after(5, *needs) for _ in range(14)} == {settled}
 
@@ -141,7 +148,7 @@ def test_a_pool_has_the_price_that_its_nodes_are_billed_at(rows, labels):
         {"labels": row.labels, "per_hour": row.per_hour, "valid_from": f"1970-01-0{row.valid_from + 1}"}
         for row in prices.nodes
     ]
-    billed = Chooser(prices).node(labels, 2)
+    billed = PriceLookup(prices).node(labels, 2)
     assert price_of(told, labels, "1970-01-03") == (billed and int(billed.per_hour))
 
 
@@ -154,29 +161,29 @@ class Cloud:
         self.cluster = self.cost = self
         self.workers = list(there)
         self.held: dict[str, Any] = {}
-        self.needs: list[Need] = []
+        self.needs: list[WorkDemand] = []
         self.price_rows: list[Any] = []
         self.drained: list[str] = []
         self.file, self.now = tmp_path / "told", 0
         self.file.touch()
         command = f'echo "$THAIYYAL_POOL=$THAIYYAL_WORKERS$THAIYYAL_DRAINED" >> {self.file}'
         kinds = [
-            Kind(
+            ManagedPool(
                 name=pool.name,
-                bounds=Bounds(least=pool.least, most=pool.most, grow_after_s=1, shrink_after_s=5),
+                bounds=ScalingLimits(least=pool.least, most=pool.most, grow_after_s=1, shrink_after_s=5),
                 fleet=CommandFleet(command, None, there, pool=pool.name),
                 shape=pool.shape(None, has_no_other_labels=False),
             )
             for pool in read_pools(pools, labels, (), 100)
         ]
         numbers = {kind.name: kind.fleet.count for kind in kinds}
-        self.scaler = PoolScaler(kinds, Pools(numbers, grow_after_s=1, shrink_after_s=5))
+        self.scaler = PoolScaler(kinds, PoolSizer(numbers, grow_after_s=1, shrink_after_s=5))
 
     async def told_within(self, seconds: int) -> list[str]:
         self.file.write_text("")
         for _ in range(seconds):
             self.now += 1
-            await self.scaler.look(self, self.now)
+            await self.scaler.poll(self, self.now)
         return self.file.read_text().split()
 
     async def autoscale_work(self):
@@ -215,7 +222,7 @@ async def test_prices_decide_the_order_and_without_them_it_is_as_given(tmp_path)
         cloud.price_rows = [
             {"labels": {"class": name}, "per_hour": price, "valid_from": None} for name, price in prices
         ]
-        cloud.needs = [Need(load=1, waiting=1)]
+        cloud.needs = [WorkDemand(load=1, waiting=1)]
         assert await cloud.told_within(3) == [f"{first}=1"]
 
 
@@ -223,7 +230,7 @@ async def test_a_kind_that_was_never_seen_is_tried_once_and_what_it_cannot_take_
     tmp_path, capsys
 ):
     cloud = Cloud(tmp_path, "spot=0-5")
-    cloud.needs = [Need(size={**THREE_GIB, "gpu": 1}, waiting=50, load=50)]
+    cloud.needs = [WorkDemand(size={**THREE_GIB, "gpu": 1}, waiting=50, load=50)]
     assert await cloud.told_within(10) == ["spot=1"]
     cloud.workers = [spot("a")]
     assert (await cloud.told_within(10), cloud.drained) == ([], ["a"])
@@ -238,13 +245,13 @@ async def test_a_kind_that_was_never_seen_is_tried_once_and_what_it_cannot_take_
 
 async def test_writes_start_no_node_that_is_said_to_be_preemptible(tmp_path):
     cloud = Cloud(tmp_path, "spot=0-5", "standard=0-5", labels=("spot:preemptible=true",))
-    cloud.needs = [Need(load=1, waiting=1, is_steady=True)]
+    cloud.needs = [WorkDemand(load=1, waiting=1, is_steady=True)]
     assert await cloud.told_within(3) == ["standard=1"]
 
 
 async def test_nodes_that_have_not_come_are_no_longer_asked_for_when_the_work_is_gone(tmp_path):
     cloud = Cloud(tmp_path, "spot=1-5", there=(spot("a"),))
-    cloud.needs = [Need(load=2, waiting=9)]
+    cloud.needs = [WorkDemand(load=2, waiting=9)]
     assert await cloud.told_within(3) == ["spot=3"]
     cloud.needs = []
     assert (await cloud.told_within(10), cloud.drained) == (["spot=1"], [])
@@ -275,9 +282,9 @@ async def test_a_node_with_steps_that_have_resources_goes_last_and_only_when_it_
         tmp_path, "spot=0-5", there=(spot("a", running=1), spot("b", running=3), spot("c", running=1))
     )
     cloud.held = {"a": THREE_GIB, "c": THREE_GIB}
-    cloud.needs = [Need(size=THREE_GIB, running=2)]
+    cloud.needs = [WorkDemand(size=THREE_GIB, running=2)]
     assert (await cloud.told_within(6), cloud.drained) == ([], ["b", "a"])
-    cloud.needs = [Need(size=THREE_GIB, running=1)]
+    cloud.needs = [WorkDemand(size=THREE_GIB, running=1)]
     assert (await cloud.told_within(30), cloud.drained) == ([], ["b", "a"])
 
 

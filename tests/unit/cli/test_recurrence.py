@@ -10,7 +10,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from cli.recurrence import Rule, days, never_comes
+from cli.triggers.ics_recurrence import IcsRule, never_occurs, occurrence_days
 
 pytest.importorskip("icalendar", reason="icalendar is not here: pip install 'thaiyyal-node[calendars]'")
 rrule: Any = pytest.importorskip("dateutil.rrule")
@@ -27,7 +27,7 @@ def numbers(most: int) -> st.SearchStrategy[frozenset[int]]:
 
 
 @st.composite
-def rules(draw: st.DrawFn) -> Rule:
+def rules(draw: st.DrawFn) -> IcsRule:
     every = draw(st.sampled_from(list(FREQUENCIES)))
     is_year = every == "YEARLY"
     # each, or the first, second …: dateutil reads a mixture as days that are both
@@ -37,7 +37,7 @@ def rules(draw: st.DrawFn) -> Rule:
         else st.just(0)
     )
     weekdays = draw(st.frozensets(st.tuples(which, st.integers(0, 6)), max_size=3))
-    return Rule(
+    return IcsRule(
         every,
         interval=draw(st.integers(1, 5)),
         months=draw(st.frozensets(st.integers(1, 12), max_size=3)),
@@ -54,7 +54,9 @@ def rules(draw: st.DrawFn) -> Rule:
 
 @settings(deadline=None, database=None)
 @given(rules(), st.dates(FIRST, LAST), st.dates(FIRST, LAST))
-def test_rules_of_every_kind_give_the_days_that_dateutil_gives(rule: Rule, start: date, since: date) -> None:
+def test_rules_of_every_kind_give_the_days_that_dateutil_gives(
+    rule: IcsRule, start: date, since: date
+) -> None:
     parts = {
         "bymonth": rule.months,
         "bymonthday": rule.month_days,
@@ -76,42 +78,52 @@ def test_rules_of_every_kind_give_the_days_that_dateutil_gives(rule: Rule, start
     theirs = []
     with suppress(ValueError):  # it steps into the year 10000
         theirs.extend(each.date() for each in expected if each.date() >= since)
-    assert list(days(rule, start, since=since, last=LAST)) == theirs
+    assert list(occurrence_days(rule, start, since=since, last=LAST)) == theirs
 
 
 def test_a_rule_without_days_keeps_that_of_its_beginning() -> None:
     start, last = date(2027, 12, 24), date(2029, 12, 31)
-    assert list(days(Rule("YEARLY"), start, since=start, last=last)) == [
+    assert list(occurrence_days(IcsRule("YEARLY"), start, since=start, last=last)) == [
         date(2027, 12, 24),
         date(2028, 12, 24),
         date(2029, 12, 24),
     ]
-    assert list(days(Rule("MONTHLY", interval=12), date(2027, 1, 31), since=start, last=last)) == [
+    assert list(
+        occurrence_days(IcsRule("MONTHLY", interval=12), date(2027, 1, 31), since=start, last=last)
+    ) == [
         date(2028, 1, 31),
         date(2029, 1, 31),
     ]
 
 
 def test_each_kind_of_weekday_in_one_rule_counts() -> None:
-    rule = Rule("MONTHLY", weekdays=frozenset({(0, FRIDAY), (1, MONDAY)}))
+    rule = IcsRule("MONTHLY", weekdays=frozenset({(0, FRIDAY), (1, MONDAY)}))
     start = date(2027, 3, 1)
-    assert [day.day for day in days(rule, start, since=start, last=date(2027, 3, 31))] == [1, 5, 12, 19, 26]
+    assert [day.day for day in occurrence_days(rule, start, since=start, last=date(2027, 3, 31))] == [
+        1,
+        5,
+        12,
+        19,
+        26,
+    ]
 
 
 def test_a_day_that_never_comes_is_found_out_at_once_and_a_rare_one_comes() -> None:
     start = date(2027, 1, 1)
-    assert never_comes(Rule("DAILY", months=frozenset({2}), month_days=frozenset({30})), start)
-    assert never_comes(Rule("YEARLY", months=frozenset({4}), month_days=frozenset({31})), start)
-    leap_monday = Rule(
+    assert never_occurs(IcsRule("DAILY", months=frozenset({2}), month_days=frozenset({30})), start)
+    assert never_occurs(IcsRule("YEARLY", months=frozenset({4}), month_days=frozenset({31})), start)
+    leap_monday = IcsRule(
         "YEARLY", months=frozenset({2}), month_days=frozenset({29}), weekdays=frozenset({(0, MONDAY)})
     )
-    assert not never_comes(leap_monday, start)
-    assert list(days(leap_monday, start, since=start, last=date(2060, 1, 1))) == [date(2044, 2, 29)]
+    assert not never_occurs(leap_monday, start)
+    assert list(occurrence_days(leap_monday, start, since=start, last=date(2060, 1, 1))) == [
+        date(2044, 2, 29)
+    ]
 
 
 def test_the_ends_of_the_calendar_are_no_error() -> None:
     for every in FREQUENCIES:
-        rule = Rule(every, interval=10**12, week_start=6)
+        rule = IcsRule(every, interval=10**12, week_start=6)
         for start in (date.min, date.max):
-            assert list(days(rule, start, since=start, last=date.max)) == [start]
-            assert not never_comes(rule, start)
+            assert list(occurrence_days(rule, start, since=start, last=date.max)) == [start]
+            assert not never_occurs(rule, start)

@@ -10,32 +10,32 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from cli.commands import load
-from cli.replay.taking import Taken
-from cli.replay.tally import Tally, groups_max
-from cli.replay.telling import Document
-from cli.replay.wishes import answers_of
-from cli.replay.wording import summary_lines
-from node.replaying.change import Change
-from node.replaying.runners import crew, limits
-from node.replaying.runners.messages import Done, Setup
-from node.replaying.verdicts import Difference, Field, Verdict
+from cli.command_registry import load_command
+from cli.debugging.replay.bundle_sources import ReplayTarget
+from cli.debugging.replay.live_output import ReplayJsonWriter
+from cli.debugging.replay.options import parse_mock_responses
+from cli.debugging.replay.summary import summary_lines
+from cli.debugging.replay.tally import ReplayTally, groups_max
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.runners import limits, pool
+from node.features.debugging.replay.runners.messages import ReplayJobResult, ReplayRunnerSetup
+from node.features.debugging.replay.verdicts import FieldDifference, ReplayDifference, ReplayVerdict
+from node.language import codec
 from tests.transcripts import Transcribed, note_command, transcribed
-from workflow import codec
 
 
-def differs(kind: Any, step: str, place: str = "total", **more: Any) -> Difference:
-    fields = (Field(place=place, was=12, would_be=9.6),)
-    return Difference(kind=kind, execution="e", workflow_id="order", step=step, fields=fields, **more)
+def differs(kind: Any, step: str, place: str = "total", **more: Any) -> ReplayDifference:
+    fields = (FieldDifference(place=place, was=12, would_be=9.6),)
+    return ReplayDifference(kind=kind, execution="e", workflow_id="order", step=step, fields=fields, **more)
 
 
-def done(outcome: Any, *differences: Difference, **more: Any) -> Done:
+def done(outcome: Any, *differences: ReplayDifference, **more: Any) -> ReplayJobResult:
     known: dict[str, Any] = {"execution": "e", "workflow_id": "order", "version": 4} | more
-    return Done(verdict=Verdict(outcome=outcome, differences=differences, **known))
+    return ReplayJobResult(verdict=ReplayVerdict(outcome=outcome, differences=differences, **known))
 
 
-def tally_of(*all_done: Done) -> Tally:
-    tally = Tally()
+def tally_of(*all_done: ReplayJobResult) -> ReplayTally:
+    tally = ReplayTally()
     for number, each in enumerate(all_done):
         tally.add(f"id{number}", each)
     return tally
@@ -66,13 +66,13 @@ def test_the_summary_has_a_line_for_each_outcome_and_step() -> None:
 
 
 def test_a_signal_that_nobody_reads_is_the_reason_of_its_line() -> None:
-    unread = Difference(kind="signal_unread", execution="e", workflow_id="order", step="paid")
+    unread = ReplayDifference(kind="signal_unread", execution="e", workflow_id="order", step="paid")
     tally = tally_of(done("asks_otherwise", differs("other_result", "discount"), unread))
     assert list(summary_lines(tally, [], None))[1] == transcribed("1", "paid")
 
 
 def test_json_cannot_steer_the_terminal(capsys: pytest.CaptureFixture[str]) -> None:
-    Document().add(Taken("e"), done("not_replayed", why="\x9b2J"))
+    ReplayJsonWriter().add(ReplayTarget("e"), done("not_replayed", why="\x9b2J"))
     assert '"why": "\\u009b2J"' in capsys.readouterr().out
 
 
@@ -114,7 +114,7 @@ def test_a_pipeline_goes_on_only_if_something_was_compared_and_nothing_differs(
 
 
 def test_an_answer_is_for_every_round_unless_it_names_one() -> None:
-    answers = answers_of({"risk": {"score": 1}, "risk[2][0]": None})
+    answers = parse_mock_responses({"risk": {"score": 1}, "risk[2][0]": None})
     assert [(each.step, each.path, codec.decode(each.value)) for each in answers] == [
         ("risk", (2, 0), None),
         ("risk", None, {"score": 1.0}),
@@ -134,7 +134,7 @@ def test_an_answer_is_for_every_round_unless_it_names_one() -> None:
     ],
 )
 def test_options_that_make_no_sense_are_refused(arguments: list[str], said: Transcribed) -> None:
-    command = load("replay")
+    command = load_command("replay")
     assert command is not None
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))
@@ -150,7 +150,7 @@ class _Runner:
 
     isolation, is_alive = "namespace", True
 
-    async def replay(self, bundle: bytes, *_: Any, **__: Any) -> Done:
+    async def replay(self, bundle: bytes, *_: Any, **__: Any) -> ReplayJobResult:
         for _turn in range(20 * limits.ahead_max if bundle == b"0" else 2):
             await asyncio.sleep(0)
         return done("same")
@@ -177,9 +177,9 @@ def test_a_crew_is_no_bigger_than_its_work_tells_in_order_and_fetches_little_ahe
             yield number, b"%d" % number
         raise ConnectionError("the node is gone")
 
-    monkeypatch.setattr(crew.Runner, "start", start)
-    work = crew.Crew[int](Setup(), size_max=4).work(
-        bundles(), crew.Terms(Change()), lambda key, _: told.append(key)
+    monkeypatch.setattr(pool.ReplayRunner, "start", start)
+    work = pool.ReplayRunnerPool[int](ReplayRunnerSetup(), size_max=4).replay_all(
+        bundles(), pool.ReplayParameters(ReplayChange()), lambda key, _: told.append(key)
     )
     with pytest.raises(ConnectionError):
         asyncio.run(work)

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cli import exits
-from cli.result_files import save_files
+from cli.common import exits
+from cli.executions.result_files import save_files
 from tests.transcripts import transcribed
 from tests.unit.cli.conftest import Command
 from thaiyyal import File

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from cli import hints
 from cli.main import commands
 from cli.single_file import owners, packages, startup, versions
-from node.worker.running_as import RunnerUser, closed_to
+from cli.ui import hints
+from node.worker.supervision.runner_user import RunnerUser, first_inaccessible_folder
 from tests.transcripts import note_command, transcribed
 
 OWN = "lib/thaiyyal-node"
@@ -43,7 +43,7 @@ def test_only_versions_go_that_are_neither_in_use_nor_started_lately(tmp_path: P
     own, used, _ = (version(tmp_path, digit) for digit in "123")
     version(tmp_path, "4", started_s_ago=versions.UNUSED_S_MIN - 60)
     (tmp_path / ("5" * 32)).mkdir()  # somebody else's
-    held = startup.hold(str(used))
+    held = startup.lock_version(str(used))
     assert held is not None
     versions.remove_unused(tmp_path, kept={own.name})
     assert digits(tmp_path) == "1245"
@@ -68,7 +68,7 @@ def test_an_installation_keeps_the_version_before_and_those_in_use(tmp_path: Pat
     for digit in "1234":
         command = versions.install(version(tmp_path, digit), folder)
         assert output(command, "a b") == f"{digit} {folder} a b"
-        held = held or startup.hold(str(folder / "versions" / (digit * 32)))
+        held = held or startup.lock_version(str(folder / "versions" / (digit * 32)))
     assert digits(folder / "versions") == "134"
     versions.install(tmp_path / ("4" * 32), folder)
     assert digits(folder / "versions") == "134", "the same again is no update"
@@ -76,7 +76,7 @@ def test_an_installation_keeps_the_version_before_and_those_in_use(tmp_path: Pat
 
 @pytest.mark.parametrize("fault", ["has a bin", "is open"])
 def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fault) -> None:
-    monkeypatch.setattr("cli.commands.install.single_file", lambda: version(tmp_path, "1"))
+    monkeypatch.setattr("cli.server.commands.install.single_file", lambda: version(tmp_path, "1"))
     folder = tmp_path / "above" / "to"
     (folder / "bin" if fault == "has a bin" else folder).mkdir(parents=True)
     folder.parent.chmod(0o757 if fault == "is open" else 0o755)
@@ -87,9 +87,9 @@ def test_it_is_installed_only_into_a_folder_of_its_own(tmp_path, monkeypatch, fa
 
 def test_scripts_never_fall_back_to_a_file_that_anybody_could_put_there(tmp_path: Path) -> None:
     tmp_path.chmod(0o1777)
-    assert owners.why_not_own(tmp_path / "file") == ""
-    assert owners.why_not_own(tmp_path / "file", may_be_in_tmp=False) == transcribed(tmp_path)
-    assert owners.why_not_own(Path("/usr/bin/env"), may_be_in_tmp=False) == ""
+    assert owners.ownership_problem(tmp_path / "file") == ""
+    assert owners.ownership_problem(tmp_path / "file", may_be_in_tmp=False) == transcribed(tmp_path)
+    assert owners.ownership_problem(Path("/usr/bin/env"), may_be_in_tmp=False) == ""
     packages.prepare(tmp_path / "own", tmp_path / "gone", command=None)
     done = subprocess.run([tmp_path / "own/bin/python"], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (5, transcribed())
@@ -132,25 +132,25 @@ def test_packages_of_another_python_are_named_until_they_are_installed_again(tmp
     for name in ("pandas-2.2.0", "numpy-2.0.1"):
         (old / f"{name}.dist-info").mkdir(parents=True)
     (old / "pandas-2.2.0.dist-info/REQUESTED").touch()
-    assert packages.left_behind(tmp_path, "./file").replace(packages.PYTHON, "<python>") == transcribed(
-        "./file python -m pip install pandas==2.2.0"
-    )
+    assert packages.stale_packages_warning(tmp_path, "./file").replace(
+        packages.PYTHON, "<python>"
+    ) == transcribed("./file python -m pip install pandas==2.2.0")
     (tmp_path / "lib" / packages.PYTHON / "site-packages/pandas-2.3.0.dist-info").mkdir(parents=True)
-    assert packages.left_behind(tmp_path, "./file") == ""
+    assert packages.stale_packages_warning(tmp_path, "./file") == ""
 
 
 def test_tls_trusts_the_roots_of_the_system_if_it_has_any(tmp_path: Path) -> None:
     (tmp_path / "empty").touch()
     places = tuple(str(tmp_path / name) for name in ("empty", "roots"))
-    assert startup.roots("/tree", places) == "/tree/ssl/cacert.pem"
+    assert startup.ca_bundle_path("/tree", places) == "/tree/ssl/cacert.pem"
     (tmp_path / "roots").write_text("-")
-    assert startup.roots("/tree", places) == places[1]
+    assert startup.ca_bundle_path("/tree", places) == places[1]
 
 
 def test_the_folder_is_named_that_keeps_the_user_of_runners_out() -> None:
     stranger = RunnerUser("steps", 54321, 54321, "/")
-    assert closed_to(stranger, Path("/usr/bin")) is None
-    assert closed_to(stranger, Path("/proc/self/fd")) == Path("/proc/self/fd")
+    assert first_inaccessible_folder(stranger, Path("/usr/bin")) is None
+    assert first_inaccessible_folder(stranger, Path("/proc/self/fd")) == Path("/proc/self/fd")
 
 
 def test_commands_in_messages_name_the_file_as_it_is_called(
@@ -163,7 +163,7 @@ def test_commands_in_messages_name_the_file_as_it_is_called(
     monkeypatch.setenv("PATH", "/nowhere")
     assert hints.with_node(hints.with_node(text)) == f"`{file} python -m pip install 'thaiyyal-node[otel]'`"
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert hints.program() == "node-x86_64"
+    assert hints.program_name() == "node-x86_64"
     (tmp_path / "thaiyyal-node").symlink_to(file)
     assert hints.with_node(text) == text
 
@@ -175,7 +175,7 @@ def test_python_of_any_installation_is_the_one_that_the_node_runs_on_and_gets_ev
 
 
 def test_an_environment_without_pip_tells_the_words_for_uv(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cli.commands.python.find_spec", lambda name: None)
+    monkeypatch.setattr("cli.server.commands.python.find_spec", lambda name: None)
     done = CliRunner().invoke(commands, ["python", "-m", "pip", "install", "pandas"])
     assert done.exit_code == 1
     assert "uv pip install pandas --python " in done.output

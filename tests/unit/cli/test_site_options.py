@@ -8,12 +8,12 @@ from pathlib import Path
 import click
 import pytest
 
-from cli.commands.autoscale import _only_region, _Where
-from cli.commands.token import start_line
-from cli.dev_cluster import Development, make_children, place_children
+from cli.cluster.commands.token import start_line
+from cli.queues.commands.autoscale import _FleetFactory, _only_region
+from cli.server.dev_cluster import DevCluster, assign_regions, create_dev_nodes
 from node.process.settings import NodeSettings
-from node.site_file import SITE_FILE, remember_site
-from node.sites import NOWHERE, Site
+from node.site_file import SITE_FILE, save_site
+from node.sites import NO_SITE, Site
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.cli import test_cluster_commands
 from tests.unit.cli.conftest import Command
@@ -37,7 +37,7 @@ def last(request: pytest.FixtureRequest):
 
 def has_been(site: Site, directory: Path = DATA) -> None:
     (directory / "raft").mkdir(parents=True)
-    remember_site(directory, site)
+    save_site(directory, site)
 
 
 async def test_a_variable_that_says_where_the_program_is_installed_names_no_region(
@@ -45,7 +45,7 @@ async def test_a_variable_that_says_where_the_program_is_installed_names_no_regi
 ) -> None:
     monkeypatch.setenv("THAIYYAL_HOME", "/opt/thaiyyal")
     assert (await command("start")).status == 0
-    assert last().cluster.site == NOWHERE
+    assert last().cluster.site == NO_SITE
     monkeypatch.setenv("THAIYYAL_HOME_REGION", "us")
     assert (await command("start", "--region", "eu")).status == 0
     assert last().cluster.site == Site("eu", home="us")
@@ -54,7 +54,7 @@ async def test_a_variable_that_says_where_the_program_is_installed_names_no_regi
 async def test_where_a_node_stands_is_told_beside_its_labels(command: Command, last, monkeypatch) -> None:
     monkeypatch.setenv("THAIYYAL_REGION", "eu")
     assert (await command("start", "--home", "us", "--labels", "region=mine")).status == 0
-    assert last().cluster.told_labels() == {"region": "mine", "=region": "eu", "=home": "us"}
+    assert last().cluster.advertised_labels() == {"region": "mine", "=region": "eu", "=home": "us"}
 
 
 async def test_a_witness_is_a_voter_without_slots_and_needs_no_master_key(command: Command, last) -> None:
@@ -71,9 +71,9 @@ async def test_without_the_options_a_node_is_what_it_was(command: Command, last,
 
 async def test_what_a_first_start_that_failed_has_left_binds_nobody(command: Command, last) -> None:
     DATA.mkdir()
-    remember_site(DATA, Site("typo", is_witness=True))
+    save_site(DATA, Site("typo", is_witness=True))
     assert (await command("start", *JOIN)).status == 0
-    assert last().cluster.site == NOWHERE
+    assert last().cluster.site == NO_SITE
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ async def test_what_a_first_start_that_failed_has_left_binds_nobody(command: Com
         ),
         (Site("eu"), ("--region", "us"), transcribed("eu", "us")),
         (Site("ap"), WITNESS, transcribed("--role")),
-        (NOWHERE, WITNESS, transcribed("--role")),
+        (NO_SITE, WITNESS, transcribed("--role")),
         (Site("ap", True), ("--role", "voter"), transcribed("--role")),
         (Site("ap", True), ("--load", "mine"), transcribed("--load")),
     ],
@@ -148,9 +148,9 @@ async def test_a_witness_asks_its_pki_for_the_certificate_of_a_voter(command: Co
 
 def test_dev_deals_its_nodes_out_to_regions_and_finds_them_there_the_next_time(tmp_path: Path) -> None:
     def options(nodes: int, regions: list[str], witness: str) -> list[str]:
-        children = make_children(tmp_path, nodes, api_port=BASE)
-        place_children(children, regions, witness)
-        development = Development(children, 1, [], for_steps=["--slots", "1"], verbose=False)
+        children = create_dev_nodes(tmp_path, nodes, api_port=BASE)
+        assign_regions(children, regions, witness)
+        development = DevCluster(children, 1, [], for_steps=["--slots", "1"], verbose=False)
         lines = [development._command(child) for child in children]
         for child in children:
             if not child.directory.exists():
@@ -175,6 +175,6 @@ def test_autoscale_starts_and_counts_the_workers_of_its_region(tmp_path: Path) -
     assert (_only_region([worker("a")]), _only_region(members[1:])) == ("", "us")
     with pytest.raises(click.UsageError, check=transcribed("(eu, us)", "--region")):
         _only_region(members)
-    assert _Where("true", None, None, (), "us").fleet(members).count == 2
-    assert _Where("true", None, None, (), "").fleet(members).count == 3
-    assert _Where(None, 1, tmp_path, (), "us").fleet(members)._options[-2:] == ["--region", "us"]
+    assert _FleetFactory("true", None, None, (), "us").fleet(members).count == 2
+    assert _FleetFactory("true", None, None, (), "").fleet(members).count == 3
+    assert _FleetFactory(None, 1, tmp_path, (), "us").fleet(members)._options[-2:] == ["--region", "us"]

@@ -12,8 +12,8 @@ import click
 import pytest
 
 from cli.main import main
-from cli.output import out_console, plain_table
-from cli.stand_ins import use_stand_ins
+from cli.ui.encoding_fallback import install_encoding_fallback
+from cli.ui.output import out_console, plain_table
 from tests.transcripts import transcribed
 
 THAI = "สวัสดี"
@@ -51,7 +51,7 @@ def test_what_an_encoding_has_not_gets_a_stand_in_of_its_width(monkeypatch: pyte
     """Tables are drawn by rich, lines by click, which takes ASCII for no choice and would write UTF-8."""
     out = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(out, encoding="ascii", write_through=True))
-    use_stand_ins()
+    install_encoding_fallback()
     for step in (THAI, "漢字", "abcd"):
         out_console().print(
             plain_table(("", "STEP", "STATUS"), [("✓", step, "completed"), ("✗", "b", "failed")])

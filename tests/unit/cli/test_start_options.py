@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 import node.process.main
-from cli.addresses import host_and_port, place
-from cli.options import duration_s
-from cli.start_options import start_settings
+from cli.common.addresses import format_address, parse_address
+from cli.common.options import duration_s
+from cli.server.start_options import start_settings
 from node.identity.join_tokens import JoinToken
 from node.process.settings import NodeSettings
 from tests.transcripts import Transcribed, transcribed
@@ -63,7 +63,7 @@ async def test_advice_can_repeat_what_was_typed_without_its_secrets(
 ) -> None:
     typed = ("--data-dir", "my data", "--join=127.0.0.1:1", "--token", TOKEN, "--no-allow-http", "--slots=2")
     assert (await command("start", *typed)).status == 0
-    assert started[0].command.again(join="a:7411") == (
+    assert started[0].command.with_options(join="a:7411") == (
         "thaiyyal-node start --data-dir 'my data' --token TOKEN --no-allow-http --slots 2 --join a:7411"
     )
 
@@ -89,7 +89,7 @@ async def test_who_may_be_dialled_listens_for_it(command: Command, started: list
 async def test_a_node_that_joins_another_host_listens_everywhere_and_tells_its_address_on_the_way_there(
     command: Command, started: list[NodeSettings], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cli.cluster_options.own_address_towards", lambda address: f"me-to-{address}")
+    monkeypatch.setattr("cli.server.cluster_options.own_address_towards", lambda address: f"me-to-{address}")
     result = await command("start", "--join", "192.0.2.1", "--token", TOKEN)
     assert result.status == 0, result.err
     cluster = started[0].cluster
@@ -150,7 +150,7 @@ async def test_a_member_that_starts_again_needs_no_token(
 async def test_a_member_that_starts_again_without_join_has_its_address_as_before(
     command: Command, started: list[NodeSettings], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cli.cluster_options.own_address_towards", lambda address: f"me-to-{address}")
+    monkeypatch.setattr("cli.server.cluster_options.own_address_towards", lambda address: f"me-to-{address}")
     (tmp_path / "neighbours.json").write_text('["192.0.2.1:7411"]')
     assert (await command("start", "--data-dir", str(tmp_path))).status == 0
     assert (await command("start", "--data-dir", str(tmp_path), "--cluster", "127.0.0.1:7411")).status == 0
@@ -242,14 +242,14 @@ async def test_labels_up_to_the_bound_are_taken(command: Command, started: list[
     ],
 )
 def test_places_are_read(text: str, found: tuple[str, int]) -> None:
-    assert host_and_port(text, default_port=7) == found
-    assert host_and_port(place(*found)) == found
+    assert parse_address(text, default_port=7) == found
+    assert parse_address(format_address(*found)) == found
 
 
 @pytest.mark.parametrize("text", ["", "host", ":", "host:x", "a:b:1", "http://h:1", "h:-1", "[::1", "h :1"])
 def test_what_is_no_place_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"HOST:PORT"):
-        host_and_port(text)
+        parse_address(text)
 
 
 @pytest.mark.parametrize(

@@ -9,16 +9,16 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from node.cluster import wire as engine_wire
 from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX, AccessFreshness
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.near.wire import Pace
+from node.cluster.local_reads.wire import LeaderProgress
+from node.cluster.rpc import wire as engine_wire
 from node.errors import NotFound, Unavailable
-from node.features.access.background import AccessServiceSettings, ApiAccess
-from node.features.access.leader import Admitting
-from node.features.links.api import _bound
-from node.features.rules.background import CallRights
-from node.values.signal_links import Bound, links_of
+from node.features.access.policies.background import CallAuthorizationService
+from node.features.access.tokens.background import AccessServiceSettings, ApiAccess
+from node.features.access.tokens.leader import AccessRegistry
+from node.features.approvals.signed_links.api import _verify_link
+from node.values.signed_links import LinkClaims, link_signer_for
 from tests.features.rules.test_background import ANN, Leader
 from tests.unit.coordinator.test_access import Wire, running
 
@@ -42,7 +42,7 @@ class Follower:
     async def call(self, peer: str, method: str, payload: bytes, **_: Any) -> bytes:
         if self.leaderless_s:
             raise Unavailable("no link")
-        return engine_wire.encode(Pace(10))
+        return engine_wire.encode(LeaderProgress(10))
 
 
 async def test_a_restarted_node_is_not_current_until_it_has_caught_up_with_a_leader() -> None:
@@ -83,11 +83,11 @@ async def test_the_age_of_access_data_is_limited(age_s: float, leaderless_s: flo
 async def test_a_node_with_old_access_data_and_no_leader_serves_only_its_own_user(tmp_path: Path) -> None:
     watch = LeaderWatch()
     async with running(tmp_path, {}) as old:
-        admitting = Admitting(old.engine)
+        admitting = AccessRegistry(old.engine)
         access = ApiAccess(
             calls=Wire("old", {}),
             watch=watch,
-            admitting=admitting,
+            registry=admitting,
             settings=AccessServiceSettings(patience_s=0.0),
         )
         watch.set("old", 1)
@@ -98,13 +98,15 @@ async def test_a_node_with_old_access_data_and_no_leader_serves_only_its_own_use
         watch.has_current_access_data = lambda: False
         with pytest.raises(Unavailable):
             await access.find(token.id)
-        rights = CallRights(Leader().ask, old.engine.rights, is_current=watch.has_current_access_data)
+        rights = CallAuthorizationService(
+            Leader().ask, old.engine.authorizer, is_current=watch.has_current_access_data
+        )
         assert rights.are_given(ANN) is None
         assert rights.are_given(replace(ANN, method="local")) is False
 
 
 async def test_a_node_with_old_access_data_asks_whether_a_signed_link_was_revoked() -> None:
-    token = links_of(b"old key", "https://node", "e1").address("paid").rpartition("/")[2]
+    token = link_signer_for(b"old key", "https://node", "e1").url("paid").rpartition("/")[2]
     call = Mock(parameters={"id": "e1", "signal": "paid", "token": token})
     call.node.vault.link_key.return_value = b"old key"
 
@@ -112,7 +114,7 @@ async def test_a_node_with_old_access_data_asks_whether_a_signed_link_was_revoke
         call.node.vault.link_key.return_value = b"new key"
 
     call.node.vault.catch_up = catch_up
-    assert await _bound(call) == Bound()
+    assert await _verify_link(call) == LinkClaims()
     call.node.watch.has_current_access_data.return_value = False
     with pytest.raises(NotFound):
-        await _bound(call)
+        await _verify_link(call)

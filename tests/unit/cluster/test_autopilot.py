@@ -6,22 +6,22 @@ from dataclasses import replace
 
 import pytest
 
-from node.cluster.autopilot import (
+from node.cluster.membership.autopilot import (
     Action,
+    AutopilotDecision,
+    AutopilotMemory,
     AutopilotSettings,
-    ClusterNow,
-    Decision,
+    ClusterObservation,
     HandOver,
     Learn,
-    Memory,
     Promote,
     Readdress,
     Remove,
-    Seat,
+    VoterCandidate,
     decide,
-    failed,
     losses_survived,
     observe,
+    record_failure,
     removal_is_safe,
     working_voters,
 )
@@ -31,15 +31,15 @@ SETTINGS = AutopilotSettings()
 COMMIT = 50_000
 
 
-def voter(name: str, **other: object) -> Seat:
-    return replace(Seat(id=name, vote="voter", history_complete=True, match=COMMIT), **other)  # type: ignore[arg-type]
+def voter(name: str, **other: object) -> VoterCandidate:
+    return replace(VoterCandidate(id=name, vote="voter", history_complete=True, match=COMMIT), **other)  # type: ignore[arg-type]
 
 
-def learner(name: str, **other: object) -> Seat:
+def learner(name: str, **other: object) -> VoterCandidate:
     return voter(name, vote="learner", **other)
 
 
-def standby(name: str, **other: object) -> Seat:
+def standby(name: str, **other: object) -> VoterCandidate:
     return voter(name, vote="none", match=0, **other)
 
 
@@ -49,15 +49,15 @@ class Story:
     def __init__(self, settings: AutopilotSettings = SETTINGS, leader: str = "n1") -> None:
         self.settings = settings
         self.leader = leader
-        self.memory = Memory()
+        self.memory = AutopilotMemory()
         self.at = 1000.0
 
-    def look(self, *seats: Seat, commit: int = COMMIT) -> Decision:
-        now = ClusterNow(leader_id=self.leader, commit_index=commit, seats=seats)
+    def look(self, *seats: VoterCandidate, commit: int = COMMIT) -> AutopilotDecision:
+        now = ClusterObservation(leader_id=self.leader, commit_index=commit, seats=seats)
         self.memory = observe(now, self.memory, self.at, self.settings)
         return decide(now, self.memory, self.at, self.settings)
 
-    def stay(self, seconds: float, *seats: Seat) -> list[Action]:
+    def stay(self, seconds: float, *seats: VoterCandidate) -> list[Action]:
         """What it does in so many seconds if nothing comes of it, without repetitions."""
         acted: list[Action] = []
         until = self.at + seconds
@@ -88,7 +88,7 @@ def test_two_learners_vote_one_after_the_other_once_both_are_stable() -> None:
     assert story.look(voter("n1"), learner("n2"), learner("n3")).action == Promote("n2")
     assert story.look(voter("n1"), voter("n2"), learner("n3")).action == Promote("n3")
     rested = story.look(voter("n1"), voter("n2"), voter("n3"))
-    assert rested == Decision(None, "")
+    assert rested == AutopilotDecision(None, "")
 
 
 def test_where_one_loss_is_survived_a_learner_is_looked_at_for_longer() -> None:
@@ -253,7 +253,7 @@ def test_a_draining_leader_hands_over_first_to_who_is_furthest() -> None:
     story = Story()
     seats = (voter("n1", draining=True), voter("n2", match=COMMIT - 5), voter("n3"), standby("n4"))
     assert story.look(*seats).action == HandOver("n3")
-    story.memory = failed(story.memory, HandOver("n3"), story.at)
+    story.memory = record_failure(story.memory, HandOver("n3"), story.at)
     assert story.look(*seats).action == HandOver("n2")
 
 
@@ -334,7 +334,7 @@ def test_what_failed_is_tried_again_later_and_later() -> None:
     for _ in range(6):
         action = story.look(voter("n1"), standby("n2")).action
         assert action == Learn("n2", "")
-        story.memory = failed(story.memory, action, story.at)
+        story.memory = record_failure(story.memory, action, story.at)
         since = story.at
         while story.look(voter("n1"), standby("n2")).action is None:
             story.at += 1.0
@@ -346,7 +346,7 @@ def test_losses_survived_counts_who_works() -> None:
     story = Story()
     seats = (voter("n1"), voter("n2"), voter("n3", alive=False))
     story.look(*seats)
-    now = ClusterNow(leader_id="n1", commit_index=COMMIT, seats=seats)
+    now = ClusterObservation(leader_id="n1", commit_index=COMMIT, seats=seats)
     assert (working_voters(now, story.memory), losses_survived(now, story.memory)) == (2, 0)
     assert removal_is_safe(now, story.memory, "n3")
     assert not removal_is_safe(now, story.memory, "n2")
@@ -356,7 +356,7 @@ def test_who_is_gone_is_forgotten() -> None:
     story = Story()
     story.look(voter("n1"), standby("n2"))
     story.look(voter("n1"))
-    assert set(story.memory.standings) == {"n1"}
+    assert set(story.memory.health) == {"n1"}
 
 
 @pytest.mark.parametrize("voters", [0, 2, 4, 9])

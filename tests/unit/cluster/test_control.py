@@ -9,11 +9,11 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import pytest
 
-from node.cluster import facts
-from node.cluster.asking import Asker
-from node.cluster.control import resolve
-from node.cluster.facts import FactsBook, NodeFacts
+from node.cluster.control import resolve_member
 from node.cluster.leader_watch import LeaderWatch
+from node.cluster.membership import facts
+from node.cluster.membership.facts import NodeFacts, NodeFactsRegistry
+from node.cluster.rpc.leader_client import LeaderClient
 from node.errors import Conflict, NotFound, NotLeader, OutcomeUnknown, RequestInvalid, Unavailable
 from tests.cluster_rig import MemoryCalls, Rig, View, member
 from tests.transcripts import transcribed
@@ -25,13 +25,13 @@ from tests.waiting import until
 def test_a_node_is_named_by_id_address_host_or_a_beginning_of_the_id() -> None:
     members = [member("abc1"), member("abd2"), member("ab")]
     for name in ("abc1", "abc", "abc1.test:7411", "abc1.test:7410", "abc1.test"):
-        assert resolve(members, name).id == "abc1"
-    assert resolve(members, "ab").id == "ab"  # an id wins over a beginning
+        assert resolve_member(members, name).id == "abc1"
+    assert resolve_member(members, "ab").id == "ab"  # an id wins over a beginning
     with pytest.raises(RequestInvalid, match="abc1, abd2"):
-        resolve([member("abc1"), member("abd2")], "ab")
+        resolve_member([member("abc1"), member("abd2")], "ab")
     for name in ("", "x", "abc12"):
         with pytest.raises(NotFound):
-            resolve(members, name)
+            resolve_member(members, name)
 
 
 # ---- a cluster of one
@@ -50,7 +50,7 @@ async def test_the_only_node_neither_drains_nor_leaves_nor_goes(rig: Rig) -> Non
     with pytest.raises(Conflict, check=transcribed()):
         await node.control.transfer_leadership(None)
     assert await node.control.transfer_leadership("n1") == "n1"
-    assert await node.control.steering.step_down(0.5) is False
+    assert await node.control.membership.step_down(0.5) is False
     assert not node.coordinator.members()[0].draining
 
 
@@ -254,8 +254,10 @@ async def test_who_is_refused_as_removed_has_left_though_the_answer_was_lost_wit
 
 async def test_facts_are_believed_for_five_seconds() -> None:
     now = 100.0
-    book = FactsBook(lambda: now)
-    await book.take("n2", facts.encode(NodeFacts(version="2", history_complete=True, applied_index=7)))
+    book = NodeFactsRegistry(lambda: now)
+    await book.handle_report(
+        "n2", facts.encode(NodeFacts(version="2", history_complete=True, applied_index=7))
+    )
     told = book.get("n2")
     assert told is not None
     assert (told.history_complete, told.applied_index) == (True, 7)
@@ -264,12 +266,12 @@ async def test_facts_are_believed_for_five_seconds() -> None:
     now = 105.1
     assert book.get("n2") is None
     with pytest.raises(RequestInvalid):
-        await book.take("n2", b"\xc1")
+        await book.handle_report("n2", b"\xc1")
 
 
 async def test_facts_of_a_newer_version_are_understood() -> None:
-    book = FactsBook(lambda: 0.0)
-    await book.take("n2", msgspec.msgpack.encode({"history_complete": True, "moon": "full"}))
+    book = NodeFactsRegistry(lambda: 0.0)
+    await book.handle_report("n2", msgspec.msgpack.encode({"history_complete": True, "moon": "full"}))
     told = book.get("n2")
     assert told is not None
     assert told.history_complete
@@ -296,26 +298,26 @@ class Scripted:
         raise AssertionError("an asker serves nothing")
 
 
-def asker(calls: Scripted, leader: str | None = "n1") -> Asker:
+def asker(calls: Scripted, leader: str | None = "n1") -> LeaderClient:
     watch = LeaderWatch()
     watch.set(leader, 1)
     ticks = iter(range(10_000))
-    return Asker(calls, watch, clock=lambda: next(ticks) * 0.01, rng=random.Random(1))
+    return LeaderClient(calls, watch, clock=lambda: next(ticks) * 0.01, rng=random.Random(1))
 
 
 async def test_a_definite_error_is_asked_again_at_the_leader_that_was_named() -> None:
     calls = Scripted(NotLeader("no", leader_id="n2"), Unavailable("no link"), b"done")
-    assert await asker(calls).ask("m", b"", patience_s=5, repeatable=False) == b"done"
+    assert await asker(calls).call("m", b"", patience_s=5, repeatable=False) == b"done"
     assert calls.asked == ["n1", "n2", "n1"]
 
 
 async def test_an_unknown_outcome_is_asked_again_only_if_it_may_happen_twice() -> None:
     calls = Scripted(OutcomeUnknown("?"))
     with pytest.raises(OutcomeUnknown):
-        await asker(calls).ask("m", b"", patience_s=5, repeatable=False)
+        await asker(calls).call("m", b"", patience_s=5, repeatable=False)
     noted: list[bool] = []
     calls = Scripted(OutcomeUnknown("?"), b"done")
-    answer = await asker(calls).ask(
+    answer = await asker(calls).call(
         "m", b"", patience_s=5, repeatable=True, once_unknown=lambda: noted.append(True)
     )
     assert (answer, noted) == (b"done", [True])
@@ -331,8 +333,8 @@ async def test_a_leader_that_says_nothing_is_not_waited_for_once_another_leads()
 
     calls, watch = Silent(b"done"), LeaderWatch()
     watch.set("n1", 1)
-    asking = Asker(calls, watch, clock=asyncio.get_running_loop().time, rng=random.Random(1))
-    question = asyncio.create_task(asking.ask("m", b"", patience_s=30, repeatable=True))
+    asking = LeaderClient(calls, watch, clock=asyncio.get_running_loop().time, rng=random.Random(1))
+    question = asyncio.create_task(asking.call("m", b"", patience_s=30, repeatable=True))
     await asyncio.sleep(0)
     watch.set(None, 2)
     watch.set("n2", 2)
@@ -343,12 +345,12 @@ async def test_a_leader_that_says_nothing_is_not_waited_for_once_another_leads()
 async def test_a_refusal_is_not_asked_again() -> None:
     calls = Scripted(Conflict("no"))
     with pytest.raises(Conflict):
-        await asker(calls).ask("m", b"", patience_s=5, repeatable=True)
+        await asker(calls).call("m", b"", patience_s=5, repeatable=True)
 
 
 async def test_patience_ends_with_the_last_error() -> None:
     calls = Scripted(*[NotLeader("still not")] * 1000)
     with pytest.raises(NotLeader, match="still not"):
-        await asker(calls).ask("m", b"", patience_s=0.5, repeatable=True)
+        await asker(calls).call("m", b"", patience_s=0.5, repeatable=True)
     with pytest.raises(Unavailable, check=transcribed()):
-        await asker(Scripted(), leader=None).ask("m", b"", patience_s=0.05, repeatable=True)
+        await asker(Scripted(), leader=None).call("m", b"", patience_s=0.05, repeatable=True)

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from gossip import NodeMeta
-from node.cluster.distances import FRESH_S, UNMEASURED_S, Distances
-from node.cluster.neighbours import Neighbour
+from node.cluster.membership.discovery import DiscoveredPeer
+from node.cluster.regions.latency import FRESH_S, UNMEASURED_S, LatencyTracker
 from node.errors import Unavailable
 from node.sites import Site
 from tests.unit.coordinator.dispatch_rig import virtual
@@ -27,7 +27,7 @@ class Node:
         self.links: list[SimpleNamespace] = []
         self.has_measured = True
         self.calls = 0
-        self.distances = Distances(
+        self.distances = LatencyTracker(
             node_id=name,
             region=name[0],
             gossip=self,
@@ -43,7 +43,7 @@ class Node:
 
     def hear(self, state: str, *names: str) -> None:
         for name in names:
-            self._listener(Neighbour(name, "", state, NodeMeta(labels=Site(name[0]).labels())))
+            self._listener(DiscoveredPeer(name, "", state, NodeMeta(labels=Site(name[0]).labels())))
 
     def get(self, node_id: str) -> object:
         return self
@@ -114,7 +114,7 @@ async def test_what_a_node_says_that_is_no_round_trip_is_left_out(said):
 @virtual
 async def test_the_log_hears_of_distances_while_there_are_other_regions_and_else_nothing_wakes():
     node, told = cluster("a1", "a2")["a1"], []
-    telling = asyncio.create_task(node.distances.keep_telling(lambda *both: told.append(both)))
+    telling = asyncio.create_task(node.distances.report_periodically(lambda *both: told.append(both)))
     await asyncio.sleep(60)
     assert (told, node.distances.is_spread) == ([(0.0, 0.0)], False)
     node.has_measured = False

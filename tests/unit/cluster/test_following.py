@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from node.cluster.following import NAMED_AGAIN_S, TrustFollower
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.trust_wire import RENEW, Renewal, decode
+from node.cluster.pki.trust_follower import SERVICE_NAME_RETRY_S, TrustFollower
+from node.cluster.pki.trust_wire import RENEW, RenewalRequest, decode
 from node.errors import Unavailable
 from node.identity import authority
-from node.identity.authority import Authority, lacks_service_name, read_certificate
-from node.identity.identity import found_cluster, load_ca_key
-from node.identity.keeper import IdentityKeeper
+from node.identity.authority import CertificateAuthority, lacks_service_name, read_certificate
+from node.identity.identity import bootstrap_cluster, load_ca_key
+from node.identity.manager import IdentityManager
 
 POD = "thaiyyal-0.thaiyyal.apps.svc.cluster.local"
 SERVICE = "thaiyyal.apps.svc.cluster.local"
@@ -27,7 +27,7 @@ SERVICE = "thaiyyal.apps.svc.cluster.local"
 class Leader:
     """Signs what it is asked to; as a version that knows nothing of services does, until `is_new`."""
 
-    def __init__(self, of: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, of: CertificateAuthority, monkeypatch: pytest.MonkeyPatch) -> None:
         self.is_new = False
         self.signed = 0
         self.heard = asyncio.Event()
@@ -39,7 +39,7 @@ class Leader:
             await asyncio.sleep(0)
             raise Unavailable("it says nothing of trust here")
         self.signed += 1
-        csr = decode(payload, Renewal).csr
+        csr = decode(payload, RenewalRequest).csr
         return self.sign(csr)
 
     def sign(self, csr: bytes) -> bytes:
@@ -54,18 +54,18 @@ async def test_a_certificate_without_the_name_of_the_service_is_renewed_at_once_
 ) -> None:
     with monkeypatch.context() as older:
         older.setattr(authority, "service_of", lambda host: "")
-        identity = found_cluster(tmp_path, node_id="aaaa", hosts=[POD])
+        identity = bootstrap_cluster(tmp_path, node_id="aaaa", hosts=[POD])
     assert lacks_service_name(read_certificate(identity.node_cert))
     key = load_ca_key(tmp_path)
     assert key is not None
-    leader = Leader(Authority.from_pem(identity.ca_cert, key), monkeypatch)
-    keeper, watch, now = IdentityKeeper(tmp_path, identity), LeaderWatch(), datetime.now(UTC)
+    leader = Leader(CertificateAuthority.from_pem(identity.ca_cert, key), monkeypatch)
+    keeper, watch, now = IdentityManager(tmp_path, identity), LeaderWatch(), datetime.now(UTC)
     watch.set("aaaa", 1)
     stub: Any = type("Signing", (), {"keep_keys": lambda self: asyncio.sleep(0), "held": lambda self: []})()
     follower = TrustFollower(
-        keeper=keeper,
+        identity_manager=keeper,
         watch=watch,
-        asker=leader,  # type: ignore[arg-type]
+        leader_client=leader,  # type: ignore[arg-type]
         ask=stub,
         addresses=list,
         signing=stub,
@@ -73,7 +73,7 @@ async def test_a_certificate_without_the_name_of_the_service_is_renewed_at_once_
         wall=lambda: now,
         rng=random.Random(1),
     )
-    monkeypatch.setattr("node.cluster.following.PAUSE_S", 0.0)
+    monkeypatch.setattr("node.cluster.pki.trust_follower.PAUSE_S", 0.0)
     running = asyncio.create_task(follower.run())
 
     async def some_rounds() -> None:
@@ -85,7 +85,7 @@ async def test_a_certificate_without_the_name_of_the_service_is_renewed_at_once_
         await some_rounds()
         assert leader.signed == 1, "an older leader is not asked again and again"
         leader.is_new = True
-        now += timedelta(seconds=NAMED_AGAIN_S)
+        now += timedelta(seconds=SERVICE_NAME_RETRY_S)
         await some_rounds()
     running.cancel()
     assert leader.signed == 2

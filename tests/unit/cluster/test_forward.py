@@ -12,23 +12,30 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.api.questions import (
-    DeleteWorkflow,
+from node.api.shared.queries import (
+    DeleteWorkflowMutation,
     GetHistory,
     GetWorkflow,
     ListExecutions,
     ListWorkflows,
-    RegisterWorkflow,
-    Signal,
+    RegisterWorkflowMutation,
+    SendSignal,
 )
-from node.cluster import wire
-from node.cluster.engine_server import EngineServer, ServerSettings
-from node.cluster.forward import ClusterEngine, ForwardSettings
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.questions import answered
+from node.cluster.rpc import wire
+from node.cluster.rpc.engine_server import EngineServer, EngineServerSettings
+from node.cluster.rpc.forwarding import ClusterEngine, ForwardSettings
+from node.cluster.rpc.queries import execute_linearizable
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import ExecutionView, SignalView, StartRequest
-from node.coordinator.operations import Fork, Pause, Resume, Retry, Skip, Terminate
+from node.coordinator.operations import (
+    ForkOperation,
+    PauseOperation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
+    TerminateOperation,
+)
 from node.coordinator.settings import Settings
 from node.errors import (
     Conflict,
@@ -41,17 +48,17 @@ from node.errors import (
     ThaiyyalError,
     Unavailable,
 )
-from node.features import questions, schema
-from node.features.original.questions import NamedClients, SetNamedClient
-from node.features.queues.questions import ForceBreaker, ListBreakers, ListQueues, PauseQueue
-from node.features.steering.questions import Cancel, ExplainExecution, Operate
+from node.features import leader_request_types, schema
+from node.features.executions.control.queries import CancelExecution, ExplainExecution, OperateOnExecution
+from node.features.executions.original_api.queries import ListHttpClients, RegisterHttpClient
+from node.features.queues.queries import ForceBreakerState, ListBreakers, ListQueues, SetQueuePaused
+from node.language.messages import SegmentResult, Task
 from raft import errors as log_errors
 from tests.forward_rig import Begun, WireCalls, Wires
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, waits
 from tests.unit.coordinator.rig import FakeWorkers, MemoryLog, Plans, raise_level
 from tests.waiting import until
-from workflow.messages import SegmentResult, Task
 
 TWO = chain(2)
 HOLD = chain(1)
@@ -115,7 +122,7 @@ class Rig:
             node_id="o", local=None, calls=calls, watch=self.watch, settings=settings, rng=random.Random(2)
         )
 
-    async def lead(self, server: ServerSettings | None = None) -> None:
+    async def lead(self, server: EngineServerSettings | None = None) -> None:
         """The node takes office in the next term."""
         self.leader = Leader(self.directory, self.log, self.settings, self.begun)
         self.leader_watch = LeaderWatch()
@@ -126,7 +133,7 @@ class Rig:
             self.leader.coordinator,
             self.leader_watch,
             node_id="l",
-            questions=questions(),
+            request_types=leader_request_types(),
             settings=server,
         )
         await self.leader.coordinator.wait_leading()
@@ -197,11 +204,11 @@ async def test_without_a_wait_the_answer_is_the_accepted_execution(rig: Rig) -> 
 
 
 async def test_starts_of_one_turn_become_one_entry_of_the_log(rig: Rig) -> None:
-    before = rig.leader.coordinator.leader.proposing.proposals_total
+    before = rig.leader.coordinator.leader.proposer.proposals_total
     async with asyncio.TaskGroup() as group:
         for _ in range(50):
             group.create_task(rig.engine.start([rig.request("hold")], wait_s=0.01))
-    assert rig.leader.coordinator.leader.proposing.proposals_total - before <= 3
+    assert rig.leader.coordinator.leader.proposer.proposals_total - before <= 3
 
 
 async def test_a_refusal_is_an_answer_and_not_tried_again(tmp_path: Path) -> None:
@@ -222,25 +229,30 @@ async def test_a_clients_key_travels_with_its_start(rig: Rig) -> None:
 
 async def test_what_a_client_can_do_can_be_done_from_any_node(rig: Rig) -> None:
     engine = rig.engine
-    registered = await engine.ask(RegisterWorkflow(workflow_id="w", payload=b"ask", name="n"))
-    assert (await engine.ask(GetWorkflow("w"))).version == registered.version == 1
-    assert [found.id for found in (await engine.ask(ListWorkflows()))[0]] == ["w"]
+    registered = await engine.call_leader(RegisterWorkflowMutation(workflow_id="w", payload=b"ask", name="n"))
+    assert (await engine.call_leader(GetWorkflow("w"))).version == registered.version == 1
+    assert [found.id for found in (await engine.call_leader(ListWorkflows()))[0]] == ["w"]
     asking = view_of(await engine.start([rig.request(workflow=None, workflow_id="w")]))
-    assert (await engine.ask(Signal(asking.id, "go", b"\xc0"))).id == asking.id
+    assert (await engine.call_leader(SendSignal(asking.id, "go", b"\xc0"))).id == asking.id
     assert (await engine.get(asking.id, wait_s=5, steps=True)).status == "completed"
-    assert [item.id for item in (await engine.ask(ListExecutions(status="completed"))).items] == [asking.id]
-    assert [event.seq for event in await engine.ask(GetHistory(asking.id, after=1, limit=2))] == [2, 3]
+    assert [item.id for item in (await engine.call_leader(ListExecutions(status="completed"))).items] == [
+        asking.id
+    ]
+    assert [event.seq for event in await engine.call_leader(GetHistory(asking.id, after=1, limit=2))] == [
+        2,
+        3,
+    ]
     held = view_of(await engine.start([rig.request("hold")]))
-    assert (await engine.ask(Cancel(held.id, reason="why"))).status == "cancelling"
+    assert (await engine.call_leader(CancelExecution(held.id, reason="why"))).status == "cancelling"
     with pytest.raises(NotFound):
         await engine.get("0" * 26)
-    await engine.ask(DeleteWorkflow("w"))
+    await engine.call_leader(DeleteWorkflowMutation("w"))
     with pytest.raises(NotFound):
-        await engine.ask(GetWorkflow("w"))
-    await engine.ask(SetNamedClient("c", b"{}"))
-    assert await engine.ask(NamedClients()) == {"c": b"{}"}
+        await engine.call_leader(GetWorkflow("w"))
+    await engine.call_leader(RegisterHttpClient("c", b"{}"))
+    assert await engine.call_leader(ListHttpClients()) == {"c": b"{}"}
     with pytest.raises(Conflict):
-        await engine.ask(SetNamedClient("c", b"{}"))
+        await engine.call_leader(RegisterHttpClient("c", b"{}"))
 
 
 async def test_a_node_that_leads_asks_nobody(tmp_path: Path) -> None:
@@ -292,7 +304,7 @@ async def test_a_request_that_a_broken_link_delivers_late_starts_nothing_again(r
     view = view_of(await starting)
     assert view.id not in rig.leader.coordinator.replica.state.executions
     [late] = rig.wires.deliver_held()
-    [answer] = wire.decode_start_answers(await late)
+    [answer] = wire.decode_start_responses(await late)
     assert answer.view == view
     assert rig.times_begun(view.id) == 1
 
@@ -312,7 +324,7 @@ async def test_a_late_request_joins_the_refusal_of_its_repetition(tmp_path: Path
         rig.leader.workers.finish(task, done(HOLD, 0))
         await rig.engine.get(hold.id, wait_s=5)
         [late] = rig.wires.deliver_held()
-        [again] = wire.decode_start_answers(await late)
+        [again] = wire.decode_start_responses(await late)
         assert again.error is not None
         assert again.error.code == "overloaded"
 
@@ -396,7 +408,7 @@ async def test_what_is_being_compiled_when_the_term_ends_is_not_started_in_a_lat
     rig.leader_watch.set("m", rig.log.term + 1)
     rig.leader_watch.set("l", rig.log.term + 2)
     go_on.set()
-    [answer] = wire.decode_start_answers(await starting)
+    [answer] = wire.decode_start_responses(await starting)
     assert answer.error is not None
     assert answer.error.code == "outcome_unknown"
     for _ in range(5):
@@ -410,7 +422,7 @@ async def test_a_turns_starts_are_not_proposed_when_the_term_ends_within_it(rig:
     starting = asyncio.create_task(rig.wires.nodes["l"].handlers[wire.START]("o", call))
     await asyncio.sleep(0)
     rig.leader_watch.set("l", rig.log.term + 2)
-    [answer] = wire.decode_start_answers(await starting)
+    [answer] = wire.decode_start_responses(await starting)
     assert answer.error is not None
     assert answer.error.code in ("not_leader", "outcome_unknown")
     assert not rig.begun.ids()
@@ -447,7 +459,11 @@ async def test_a_leader_that_is_cut_off_from_the_others_is_not_waited_for(rig: R
     rig.wires.nodes["m"] = rig.wires.nodes["l"]  # as if the next leader were another node
     rig.leader_watch.set("m", rig.log.term + 1)
     server = EngineServer(
-        rig.wires.node("m"), old.coordinator, rig.leader_watch, node_id="m", questions=questions()
+        rig.wires.node("m"),
+        old.coordinator,
+        rig.leader_watch,
+        node_id="m",
+        request_types=leader_request_types(),
     )
     rig.watch.set("m", rig.log.term + 1)
     await until(lambda: server.stats()["starts_total"])
@@ -468,7 +484,7 @@ async def test_without_a_leader_a_start_ends_as_certainly_not_accepted(tmp_path:
     with pytest.raises(Unavailable):
         await rig.engine.get("0" * 26)
     with pytest.raises(Unavailable):
-        await rig.engine.ask(Cancel("0" * 26))
+        await rig.engine.call_leader(CancelExecution("0" * 26))
 
 
 async def test_a_start_that_was_sent_and_finds_no_leader_again_is_of_unknown_outcome(rig: Rig) -> None:
@@ -517,7 +533,7 @@ async def twice(rig: Rig, command: Callable[[], Awaitable[Any]]) -> Any:
 
 async def test_a_repeated_signal_counts_once(rig: Rig) -> None:
     held = view_of(await rig.engine.start([rig.request("hold")]))
-    await twice(rig, lambda: rig.engine.ask(Signal(held.id, "go", b"\xc0")))
+    await twice(rig, lambda: rig.engine.call_leader(SendSignal(held.id, "go", b"\xc0")))
     state = rig.leader.coordinator.replica.state.executions[held.id]
     assert {name: len(queue) for name, queue in (state.signals or {}).items()} == {"go": 1}
 
@@ -537,12 +553,12 @@ async def test_a_signal_that_has_ended_its_execution_is_known_by_its_history(rig
     view = await twice_after_end(rig, asking.id)
     assert (view.status, view.signal) == ("completed", SignalView(True, []))
     with pytest.raises(Conflict, check=transcribed()):
-        await twice(rig, lambda: rig.engine.ask(Signal(asking.id, "go", b"\xc0")))
+        await twice(rig, lambda: rig.engine.call_leader(SendSignal(asking.id, "go", b"\xc0")))
 
 
 async def twice_after_end(rig: Rig, execution_id: str) -> ExecutionView:
     rig.wires.holding = True
-    running = asyncio.ensure_future(rig.engine.ask(Signal(execution_id, "go", b"\xc0")))
+    running = asyncio.ensure_future(rig.engine.call_leader(SendSignal(execution_id, "go", b"\xc0")))
     await until(lambda: rig.wires.held)
     await asyncio.wait(rig.wires.deliver_held())
     await rig.leader.coordinator.get(execution_id, wait_s=5)
@@ -552,105 +568,115 @@ async def twice_after_end(rig: Rig, execution_id: str) -> ExecutionView:
 
 async def test_a_repeated_cancel_finds_what_it_has_done(rig: Rig) -> None:
     asking = view_of(await rig.engine.start([rig.request("ask")]))
-    view = await twice(rig, lambda: rig.engine.ask(Cancel(asking.id)))
+    view = await twice(rig, lambda: rig.engine.call_leader(CancelExecution(asking.id)))
     assert view.status == "cancelled"
     with pytest.raises(Conflict):
-        await rig.engine.ask(Cancel(asking.id))
+        await rig.engine.call_leader(CancelExecution(asking.id))
 
 
 async def test_why_is_asked_of_the_leader_and_without_one_says_so(rig: Rig) -> None:
     rig.engine = rig.make_engine(FAST)
     asking = view_of(await rig.engine.start([rig.request("ask")]))
     await until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
-    why = await rig.engine.ask(ExplainExecution(asking.id))
+    why = await rig.engine.call_leader(ExplainExecution(asking.id))
     assert [reason.code for reason in why.reasons] == ["signal"]
     assert why == msgspec.structs.replace(await rig.leader.coordinator.why(asking.id), reasons=why.reasons)
     rig.watch.set(None, 2)
     with pytest.raises(Unavailable, check=transcribed()):
-        await rig.engine.ask(ExplainExecution(asking.id))
+        await rig.engine.call_leader(ExplainExecution(asking.id))
 
 
 async def test_a_repeated_operation_is_carried_out_once(rig: Rig) -> None:
     asking = view_of(await rig.engine.start([rig.request("ask")]))
     assert (
-        await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Pause("ann", "why"))))
+        await twice(
+            rig, lambda: rig.engine.call_leader(OperateOnExecution(asking.id, PauseOperation("ann", "why")))
+        )
     ).status == "paused"
-    assert (await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Resume())))).status != "paused"
+    assert (
+        await twice(rig, lambda: rig.engine.call_leader(OperateOnExecution(asking.id, ResumeOperation())))
+    ).status != "paused"
     with pytest.raises(Conflict, check=transcribed()):
-        await rig.engine.ask(Operate(asking.id, Resume()))
-    assert (await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Terminate())))).status == "terminated"
-    types = [event.type for event in await rig.engine.ask(GetHistory(asking.id))]
+        await rig.engine.call_leader(OperateOnExecution(asking.id, ResumeOperation()))
+    assert (
+        await twice(rig, lambda: rig.engine.call_leader(OperateOnExecution(asking.id, TerminateOperation())))
+    ).status == "terminated"
+    types = [event.type for event in await rig.engine.call_leader(GetHistory(asking.id))]
     assert [types.count(f"execution_{what}") for what in ("paused", "resumed", "terminated")] == [1, 1, 1]
     with pytest.raises(Conflict, match="is terminated already"):
-        await rig.engine.ask(Operate(asking.id, Terminate()))
+        await rig.engine.call_leader(OperateOnExecution(asking.id, TerminateOperation()))
     with pytest.raises(NotFound):
-        await rig.engine.ask(Operate("0" * 26, Pause()))
+        await rig.engine.call_leader(OperateOnExecution("0" * 26, PauseOperation()))
 
 
 async def test_a_repeated_pause_of_a_queue_and_its_end_are_done(rig: Rig) -> None:
-    [queue] = await twice(rig, lambda: rig.engine.ask(PauseQueue("q", by="ann")))
+    [queue] = await twice(rig, lambda: rig.engine.call_leader(SetQueuePaused("q", by="ann")))
     assert (queue.name, queue.paused_by) == ("q", "ann")
-    assert await twice(rig, lambda: rig.engine.ask(PauseQueue("q", False))) == []
+    assert await twice(rig, lambda: rig.engine.call_leader(SetQueuePaused("q", False))) == []
     with pytest.raises(Conflict, check=transcribed("q")):
-        await rig.engine.ask(PauseQueue("q", False))
-    assert await rig.engine.ask(ListQueues()) == []
+        await rig.engine.call_leader(SetQueuePaused("q", False))
+    assert await rig.engine.call_leader(ListQueues()) == []
 
 
 async def test_breakers_are_asked_for_at_the_leader(rig: Rig) -> None:
-    assert await rig.engine.ask(ListBreakers()) == []
+    assert await rig.engine.call_leader(ListBreakers()) == []
     with pytest.raises(NotFound, check=transcribed("00")):
-        await twice(rig, lambda: rig.engine.ask(ForceBreaker("00", "open")))
+        await twice(rig, lambda: rig.engine.call_leader(ForceBreakerState("00", "open")))
 
 
 async def test_no_node_brings_a_breaker_into_a_state_that_there_is_not(rig: Rig) -> None:
     """A worker passes on what its API has checked, but for one that was broken into."""
     assert view_of(await rig.engine.start([rig.request("call")], wait_s=5)).status == "completed"
-    (breaker,) = await rig.engine.ask(ListBreakers())
+    (breaker,) = await rig.engine.call_leader(ListBreakers())
     ajar: Any = "ajar"
     with pytest.raises(msgspec.ValidationError):
-        await rig.engine.ask(ForceBreaker(breaker.id, ajar))
-    assert await rig.engine.ask(ListBreakers()) == [breaker]
+        await rig.engine.call_leader(ForceBreakerState(breaker.id, ajar))
+    assert await rig.engine.call_leader(ListBreakers()) == [breaker]
     assert not rig.leader.coordinator.replica.state.breakers.rows
 
 
 async def test_a_repeated_retry_skip_and_fork_are_carried_out_once(rig: Rig) -> None:
     bad = view_of(await rig.engine.start([rig.request("bad")], wait_s=5))
     assert bad.status == "failed"
-    await twice(rig, lambda: rig.engine.ask(Operate(bad.id, Retry())))
+    await twice(rig, lambda: rig.engine.call_leader(OperateOnExecution(bad.id, RetryOperation())))
     assert (await rig.engine.get(bad.id, wait_s=5)).status == "failed"
-    types = [event.type for event in await rig.engine.ask(GetHistory(bad.id))]
+    types = [event.type for event in await rig.engine.call_leader(GetHistory(bad.id))]
     assert types.count("execution_retried") == 1
     asking = view_of(await rig.engine.start([rig.request("ask")]))
     await until(lambda: rig.leader.coordinator.replica.state.executions[asking.id].parked)
-    view = await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Skip("s0", value=b"\x05"))))
+    view = await twice(
+        rig, lambda: rig.engine.call_leader(OperateOnExecution(asking.id, SkipOperation("s0", value=b"\x05")))
+    )
     assert (view.status, view.node_results) == ("completed", {"s0": b"\x05"})
-    forked = await twice(rig, lambda: rig.engine.ask(Operate(asking.id, Fork("f" * 26, "s0"))))
+    forked = await twice(
+        rig, lambda: rig.engine.call_leader(OperateOnExecution(asking.id, ForkOperation("f" * 26, "s0")))
+    )
     assert (forked.id, forked.origin) == ("f" * 26, asking.id)
     assert rig.times_begun(forked.id) == 1
 
 
 async def test_a_repeated_delete_and_a_repeated_client_are_done(rig: Rig) -> None:
-    await rig.engine.ask(RegisterWorkflow(workflow_id="w", payload=b"two"))
-    await twice(rig, lambda: rig.engine.ask(DeleteWorkflow("w")))
+    await rig.engine.call_leader(RegisterWorkflowMutation(workflow_id="w", payload=b"two"))
+    await twice(rig, lambda: rig.engine.call_leader(DeleteWorkflowMutation("w")))
     with pytest.raises(NotFound):
-        await rig.engine.ask(DeleteWorkflow("w"))
-    await twice(rig, lambda: rig.engine.ask(SetNamedClient("c", b"{}")))
+        await rig.engine.call_leader(DeleteWorkflowMutation("w"))
+    await twice(rig, lambda: rig.engine.call_leader(RegisterHttpClient("c", b"{}")))
     with pytest.raises(Conflict):
-        await rig.engine.ask(SetNamedClient("c", b"{}"))
+        await rig.engine.call_leader(RegisterHttpClient("c", b"{}"))
 
 
 async def test_a_delete_that_a_broken_link_delivers_late_deletes_nothing_new(rig: Rig) -> None:
-    await rig.engine.ask(RegisterWorkflow(workflow_id="w", payload=b"two"))
+    await rig.engine.call_leader(RegisterWorkflowMutation(workflow_id="w", payload=b"two"))
     rig.wires.holding = True
-    deleting = asyncio.create_task(rig.engine.ask(DeleteWorkflow("w")))
+    deleting = asyncio.create_task(rig.engine.call_leader(DeleteWorkflowMutation("w")))
     await until(lambda: rig.wires.held)
     rig.wires.holding = False
     rig.wires.break_link("o", "l")
     await deleting
-    await rig.engine.ask(RegisterWorkflow(workflow_id="w", payload=b"two"))
+    await rig.engine.call_leader(RegisterWorkflowMutation(workflow_id="w", payload=b"two"))
     [late] = rig.wires.deliver_held()
     await late
-    assert (await rig.engine.ask(GetWorkflow("w"))).version == 1
+    assert (await rig.engine.call_leader(GetWorkflow("w"))).version == 1
 
 
 # ---- events ---------------------------------------------------------------------------------------------------
@@ -667,10 +693,10 @@ async def test_a_stream_of_events_goes_on_at_the_next_leader(rig: Rig) -> None:
     following = asyncio.create_task(follow())
     await until(lambda: len(seen) >= 2)
     await rig.restart()
-    await rig.engine.ask(Signal(asking.id, "go", b"\xc0"))
+    await rig.engine.call_leader(SendSignal(asking.id, "go", b"\xc0"))
     await following
     assert seen == list(range(1, len(seen) + 1))
-    assert len(seen) == len(await rig.engine.ask(GetHistory(asking.id)))
+    assert len(seen) == len(await rig.engine.call_leader(GetHistory(asking.id)))
 
 
 async def test_a_stream_of_an_ended_execution_ends(rig: Rig) -> None:
@@ -716,9 +742,9 @@ async def test_a_stale_read_asks_nobody_and_says_how_old_it_may_be(
 
     monkeypatch.setattr(rig.log, "read_barrier", no_barrier)
     with pytest.raises(NotLeader):
-        await answered(ListExecutions(), rig.leader.coordinator)
+        await execute_linearizable(ListExecutions(), rig.leader.coordinator)
     assert (await engine.get(view.id, stale=True)).status == "completed"
-    assert [item.id for item in (await engine.ask(ListExecutions(), stale=True)).items] == [view.id]
+    assert [item.id for item in (await engine.call_leader(ListExecutions(), stale=True)).items] == [view.id]
     freshness = engine.freshness()
     assert freshness is not None
     assert freshness.applied_index == rig.leader.coordinator.replica.applied_index

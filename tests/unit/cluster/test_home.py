@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from node.cluster.arrivals import Arrivals
-from node.cluster.home import HOUR_S, Work, first_home, named_home
+from node.cluster.regions.home import HOUR_S, RegionWorkload, configured_home, first_home
+from node.cluster.regions.start_counter import StartCounter
 from node.sites import Site
 from tests.transcripts import transcribed
 
@@ -14,11 +14,11 @@ ABLE = frozenset({"eu", "us"})
 
 
 def after(hours: int, starts: Callable[[int], dict[str, int]], slots: dict[str, int] | None = None) -> str:
-    work, total = Work(), Counter[str]()
+    work, total = RegionWorkload(), Counter[str]()
     for hour in range(hours + 1):
-        work.note(hour * HOUR_S, total, slots or {"eu": 8, "us": 8})
+        work.record(hour * HOUR_S, total, slots or {"eu": 8, "us": 8})
         total = total + Counter(starts(hour))
-    return work.better_than("eu", ABLE)
+    return work.busier_region("eu", ABLE)
 
 
 def test_home_moves_after_a_whole_day_with_clearly_more_starts_elsewhere() -> None:
@@ -46,29 +46,32 @@ def test_a_quiet_weekend_does_not_move_home_to_the_slots() -> None:
 
 
 def test_of_several_homes_the_most_named_counts_and_the_disagreement_is_told() -> None:
-    named = named_home([Site("eu", home="eu"), *[Site("us", home="us")] * 2], able=ABLE, chosen="eu")
+    named = configured_home([Site("eu", home="eu"), *[Site("us", home="us")] * 2], eligible=ABLE, chosen="eu")
     assert named.region == "us"
     assert named.warnings == [transcribed("--home", "eu (1)", "us (2)", "us")]
-    assert named_home([Site("eu", home="eu"), Site("us", home="us")], able=ABLE, chosen="us").region == "us"
+    assert (
+        configured_home([Site("eu", home="eu"), Site("us", home="us")], eligible=ABLE, chosen="us").region
+        == "us"
+    )
 
 
 def test_a_home_in_which_nobody_could_lead_is_passed_over_with_a_warning() -> None:
-    region, (warning,) = named_home([Site("eu", home="ue")], able=ABLE, chosen="")
+    region, (warning,) = configured_home([Site("eu", home="ue")], eligible=ABLE, chosen="")
     assert (region, warning) == ("", transcribed())
-    region, (warning,) = named_home([Site("eu", home="ap"), Site("ap", True)], able=ABLE, chosen="")
+    region, (warning,) = configured_home([Site("eu", home="ap"), Site("ap", True)], eligible=ABLE, chosen="")
     assert (region, warning) == ("", transcribed())
 
 
 async def test_starts_count_where_they_arrive_and_not_those_that_the_leader_makes_itself() -> None:
-    arrivals = Arrivals("n1")
+    arrivals = StartCounter("n1")
 
     async def start(requests, *, wait_s=0.0):
-        arrivals.here(len(requests))
-        arrivals.passed_on("n1", len(requests))
+        arrivals.count_local(len(requests))
+        arrivals.count_forwarded("n1", len(requests))
         return []
 
     await start([1, 2])
     await arrivals.uncounted(start)([1, 2, 3])
-    arrivals.passed_on("n2", 7)
-    arrivals.passed_on("removed", 100)
+    arrivals.count_forwarded("n2", 7)
+    arrivals.count_forwarded("removed", 100)
     assert arrivals.by_region({"n1": "eu", "n2": "us"}) == {"eu": 2, "us": 7}

@@ -8,10 +8,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from gossip import Address, NodeMeta
-from node.cluster.neighbours import Neighbours
-from node.links import LinkClass
-from node.links.gossip_streams import MeshStreams
-from node.links.mesh import Mesh
+from node.cluster.membership.discovery import PeerDiscovery
+from node.peers import TrafficClass
+from node.peers.gossip_streams import MeshStreams
+from node.peers.mesh import Mesh
 from tests.unit.links.rig import CLUSTER, mesh
 from tests.waiting import until
 
@@ -19,11 +19,11 @@ from tests.waiting import until
 @asynccontextmanager
 async def member(
     directory: Path, node_id: str, role: str, seeds: tuple[str, ...] = ()
-) -> AsyncIterator[tuple[Mesh, Neighbours]]:
+) -> AsyncIterator[tuple[Mesh, PeerDiscovery]]:
     links = mesh(node_id)
     streams = MeshStreams(links)
     port = await links.listen("127.0.0.1", 0)
-    neighbours = Neighbours(
+    neighbours = PeerDiscovery(
         node_id=node_id,
         cluster_id=CLUSTER,
         gossip_keys=[bytes(32)],
@@ -33,7 +33,7 @@ async def member(
         meta=NodeMeta(roles=(role,)),
         mesh=links,
         streams=streams,
-        remembered=directory / f"{node_id}.json",
+        addresses_file=directory / f"{node_id}.json",
     )
     running = asyncio.create_task(neighbours.run())
     try:
@@ -60,9 +60,9 @@ async def test_of_a_worker_that_has_gone_nothing_is_kept_and_a_voter_may_come_ba
 async def test_gossip_looks_into_a_link_that_closes(tmp_path: Path, monkeypatch) -> None:
     doubted: list[str] = []
     async with member(tmp_path, "a", "voter") as (links, neighbours):
-        monkeypatch.setattr(neighbours._gossip, "doubt", doubted.append)
+        monkeypatch.setattr(neighbours._gossip, "probe_soon", doubted.append)
         async with member(tmp_path, "b", "voter", (neighbours.address,)) as (others, _):
             for each in (links, others):
-                each.handle(LinkClass.TASK, on_frames=lambda peer, frames: None)
-            await until(lambda: links.is_up("b", LinkClass.TASK))
+                each.handle(TrafficClass.TASK, on_frames=lambda peer, frames: None)
+            await until(lambda: links.is_up("b", TrafficClass.TASK))
         await until(lambda: "b" in doubted)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from node.cluster.once import Once
+from node.cluster.rpc.deduplication import Deduplicator
 
 
-def once(*, kept_max: int = 10) -> tuple[Once[str], list[float]]:
+def once(*, kept_max: int = 10) -> tuple[Deduplicator[str], list[float]]:
     now = [0.0]
-    return Once(keep_s=60.0, kept_max=kept_max, clock=lambda: now[0]), now
+    return Deduplicator(keep_s=60.0, kept_max=kept_max, clock=lambda: now[0]), now
 
 
 async def test_all_who_join_get_the_outcome() -> None:
@@ -18,7 +18,7 @@ async def test_all_who_join_get_the_outcome() -> None:
     second = operations.join("a")
     assert second is not None
     first.cancel()  # one caller leaves: the others still wait
-    operations.keep("a", "done", late="small")
+    operations.complete("a", "done", late="small")
     assert await second == "done"
     late = operations.join("a")
     assert late is not None
@@ -38,10 +38,10 @@ async def test_what_had_no_effect_may_begin_again() -> None:
 async def test_an_outcome_is_kept_for_its_time(at: float, known: bool) -> None:
     operations, now = once()
     operations.begin("a")
-    operations.keep("a", "done")
+    operations.complete("a", "done")
     now[0] = at
     operations.begin("b")
-    operations.keep("b", "done")
+    operations.complete("b", "done")
     assert (operations.join("a") is not None) is known
 
 
@@ -50,7 +50,7 @@ async def test_the_oldest_outcomes_go_when_there_are_too_many(count: int, known:
     operations, _ = once()
     for key in ["a", *map(str, range(count))]:
         operations.begin(key)
-        operations.keep(key, "done")
+        operations.complete(key, "done")
     assert (operations.join("a") is not None) is known
     assert len(operations) == 10
 
@@ -61,6 +61,6 @@ async def test_what_is_under_way_is_never_dropped() -> None:
     now[0] = 1000.0
     for key in "abc":
         operations.begin(key)
-        operations.keep(key, "done")
-    assert operations.is_under_way("slow")
+        operations.complete(key, "done")
+    assert operations.is_in_flight("slow")
     assert operations.join("slow") is not None

@@ -9,40 +9,47 @@ import msgspec
 import pytest
 from msgspec import Struct
 
-from node.api.questions import GetWorkflow
-from node.cluster import wire
-from node.cluster.engine_server import EngineServer
-from node.cluster.forward import ClusterEngine
+from node.api.shared.queries import GetWorkflow
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.questions import Change, Question, answer_of, by_method, reader_of, written
+from node.cluster.rpc import wire
+from node.cluster.rpc.engine_server import EngineServer
+from node.cluster.rpc.forwarding import ClusterEngine
+from node.cluster.rpc.queries import (
+    Mutation,
+    Query,
+    group_by_method,
+    request_decoder,
+    response_type_of,
+    to_wire_form,
+)
 from node.errors import RequestInvalid
-from node.features import questions
-from node.features.kv.questions import GetKv
-from node.features.queues.questions import GetDemand, ListQueues
+from node.features import leader_request_types
+from node.features.kv.queries import GetKv
+from node.features.queues.queries import GetQueueDemand, ListQueues
 from node.values.fields import Plain, mapper_of
 from tests.forward_rig import Wires
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import running
 
 
-class GetNote(Question[None], frozen=True, tag=1):
+class GetNote(Query[None], frozen=True, tag=1):
     method = "engine.kv"
     text: str
 
 
-class Bare(Question[None], frozen=True):
+class Bare(Query[None], frozen=True):
     method = "engine.notes"
     text: str
 
 
-class PutNote(Change[int], frozen=True, tag=200):
+class PutNote(Mutation[int], frozen=True, tag=200):
     text: str
 
-    async def answer(self, leader: Any, in_doubt: bool) -> int:
+    async def execute(self, leader: Any, in_doubt: bool) -> int:
         return len(self.text)
 
 
-class Tagged(Question[None], frozen=True, tag=1):
+class Tagged(Query[None], frozen=True, tag=1):
     method = "engine.notes"
     text: str
 
@@ -52,52 +59,52 @@ class Unsaid(Struct, frozen=True, array_like=True):
     note: bytes
 
 
-class GetUnsaid(Question[list[Unsaid]], frozen=True):
+class GetUnsaid(Query[list[Unsaid]], frozen=True):
     method = "engine.unsaid"
 
 
 @pytest.mark.parametrize("pair", [(GetKv, GetNote), (Bare, Tagged), (Tagged, Bare)])
 def test_two_questions_that_cannot_be_told_apart_are_refused_by_name(pair: Any) -> None:
     with pytest.raises(ValueError, check=transcribed(*(f".{each.__name__}" for each in pair))):
-        by_method(pair)
+        group_by_method(pair)
 
 
 def test_bytes_that_do_not_say_what_they_are_are_refused_by_name() -> None:
     with pytest.raises(TypeError, check=transcribed("Unsaid.note")):
-        mapper_of(answer_of(GetUnsaid))
+        mapper_of(response_type_of(GetUnsaid))
 
 
 def test_every_request_declares_its_bytes_and_can_be_decoded() -> None:
     """A node builds these mappers and decoders on first use, so a mistake would not prevent its start."""
-    for kind in questions():
+    for kind in leader_request_types():
         mapper_of(kind)
-        mapper_of(answer_of(kind))
-    for kinds in by_method(questions()).values():
+        mapper_of(response_type_of(kind))
+    for kinds in group_by_method(leader_request_types()).values():
         msgspec.msgpack.Decoder(kinds)
 
 
 def test_a_method_that_nobody_may_ask_is_refused() -> None:
-    class GetLost(Question[None], frozen=True):
+    class GetLost(Query[None], frozen=True):
         method = "lost"
 
     with pytest.raises(ValueError, check=transcribed("GetLost")):
-        by_method([GetLost])
+        group_by_method([GetLost])
 
 
 def test_a_question_without_a_method_is_refused_by_name() -> None:
-    class GetNowhere(Question[None], frozen=True):
+    class GetNowhere(Query[None], frozen=True):
         pass
 
     with pytest.raises(TypeError, check=transcribed("GetNowhere")):
-        by_method([GetNowhere])
+        group_by_method([GetNowhere])
 
 
 async def test_a_question_is_for_voters_unless_it_says_otherwise(tmp_path: Path) -> None:
     async with running(tmp_path, {}) as rig:
         wires, watch = Wires(), LeaderWatch()
         watch.set("l", 1)
-        EngineServer(wires.node("l"), rig.engine, watch, node_id="l", questions=[PutNote, GetKv])
-        ask = ClusterEngine(node_id="o", local=None, calls=wires.node("o"), watch=watch).ask
+        EngineServer(wires.node("l"), rig.engine, watch, node_id="l", request_types=[PutNote, GetKv])
+        ask = ClusterEngine(node_id="o", local=None, calls=wires.node("o"), watch=watch).call_leader
         assert await ask(PutNote("four")) == 4
         wires.roles["o"] = "worker"
         with pytest.raises(RequestInvalid, check=transcribed("PutNote", "worker")):
@@ -109,22 +116,22 @@ async def test_a_question_is_for_voters_unless_it_says_otherwise(tmp_path: Path)
     [
         (GetKv("t", "k"), b"\x93\x01\xa1t\xa1k"),
         (GetWorkflow("w"), b"\x92\xa1w\xc0"),
-        (GetDemand("q"), b"\xa1q"),
-        (GetDemand(), b"\xc0"),
+        (GetQueueDemand("q"), b"\xa1q"),
+        (GetQueueDemand(), b"\xc0"),
         (ListQueues(), b"\xc0"),
     ],
 )
-def test_questions_travel_as_they_always_did(question: Question[Any], sent: bytes) -> None:
+def test_questions_travel_as_they_always_did(question: Query[Any], sent: bytes) -> None:
     """Nodes of 0.3.0 ask and answer these."""
-    assert wire.encode(written(question)) == sent
-    assert reader_of(by_method(questions())[question.method])(sent) == question
+    assert wire.encode(to_wire_form(question)) == sent
+    assert request_decoder(group_by_method(leader_request_types())[question.method])(sent) == question
 
 
-class CountNotes(Question[None], frozen=True, tag=2):
+class CountNotes(Query[None], frozen=True, tag=2):
     method = "engine.notes"
 
 
 def test_a_question_without_fields_is_told_from_others_of_its_method() -> None:
-    read = reader_of(by_method([Tagged, CountNotes])["engine.notes"])
-    assert read(wire.encode(written(CountNotes()))) == CountNotes()
-    assert read(wire.encode(written(Tagged("a")))) == Tagged("a")
+    read = request_decoder(group_by_method([Tagged, CountNotes])["engine.notes"])
+    assert read(wire.encode(to_wire_form(CountNotes()))) == CountNotes()
+    assert read(wire.encode(to_wire_form(Tagged("a")))) == Tagged("a")

@@ -4,23 +4,30 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.cluster.rotation import Seen, Standing, explain, name_of, next_step, without_authority
-from node.coordinator.state.trust import Ring, Trust
+from node.cluster.pki.rotation import (
+    MemberTrustState,
+    TrustReport,
+    explain,
+    next_step,
+    trust_fingerprint,
+    without_authority,
+)
+from node.coordinator.state.cluster.trust import RotationRing, Trust
 from tests.transcripts import transcribed
 
 OLD, NEW = b"old CA", b"new CA"
-K1, K2 = name_of(b"k1"), name_of(b"k2")
-STEADY = Trust(5, Ring(OLD), Ring(K1))
+K1, K2 = trust_fingerprint(b"k1"), trust_fingerprint(b"k2")
+STEADY = Trust(5, RotationRing(OLD), RotationRing(K1))
 
 
-def follows(trust: Trust, *, issuer: bytes = OLD) -> Standing:
+def follows(trust: Trust, *, issuer: bytes = OLD) -> TrustReport:
     """Of a node that has done everything that `trust` asks for."""
-    authorities = tuple(name_of(each) for each in trust.authority.accepted())
-    return Standing(authorities, name_of(issuer), tuple(trust.gossip.accepted()), authorities)
+    authorities = tuple(trust_fingerprint(each) for each in trust.authority.accepted())
+    return TrustReport(authorities, trust_fingerprint(issuer), tuple(trust.gossip.accepted()), authorities)
 
 
-def seen(id: str, standing: Standing | None, *, up: bool = True, votes: bool = True) -> Seen:
-    return Seen(id, up, votes, standing)
+def seen(id: str, standing: TrustReport | None, *, up: bool = True, votes: bool = True) -> MemberTrustState:
+    return MemberTrustState(id, up, votes, standing)
 
 
 def test_nothing_is_done_when_nothing_is_replaced() -> None:
@@ -34,14 +41,14 @@ def test_a_ca_is_replaced_in_three_steps_and_each_waits_for_everybody() -> None:
     assert next_step(trust, [seen("a", ready), seen("b", behind)], patience_over=False) is None
     signs = next_step(trust, [seen("a", ready), seen("b", ready)], patience_over=False)
     assert signs is not None
-    assert (signs.revision, signs.authority) == (6, Ring(NEW, b"", OLD))
+    assert (signs.revision, signs.authority) == (6, RotationRing(NEW, b"", OLD))
     both = [seen("a", follows(signs, issuer=NEW)), seen("b", follows(signs, issuer=OLD))]
     assert next_step(signs, both, patience_over=False) is None
     assert without_authority(signs, both) == ["b"]
     assert explain(signs, both) == transcribed("b")
     done = next_step(signs, [seen(id, follows(signs, issuer=NEW)) for id in "ab"], patience_over=False)
     assert done is not None
-    assert done.authority == Ring(NEW)
+    assert done.authority == RotationRing(NEW)
 
 
 def test_a_member_that_is_away_holds_the_new_ca_up_until_the_operator_is_in_a_hurry() -> None:
@@ -66,7 +73,7 @@ def test_a_member_that_is_away_holds_the_new_ca_up_until_the_operator_is_in_a_hu
 def test_a_new_ca_signs_only_when_its_key_would_survive_the_leader() -> None:
     trust = replace(STEADY, authority=STEADY.authority.begin(NEW), hurry=True)
     ready = follows(trust)
-    without = ready._replace(held=(name_of(OLD),))
+    without = ready._replace(held=(trust_fingerprint(OLD),))
     assert next_step(trust, [seen("a", ready), seen("b", without)], patience_over=False) is None
     away = [seen("a", ready), seen("b", None, up=False), seen("c", None, up=False)]
     assert next_step(trust, away, patience_over=False) is None, "one of three voters is no majority"
@@ -81,19 +88,19 @@ def test_gossip_keys_wait_for_who_is_up_and_not_for_ever() -> None:
     used = next_step(trust, slow, patience_over=True)
     assert used == next_step(trust, [slow[0], slow[2]], patience_over=False)
     assert used is not None
-    assert used.gossip == Ring(K2, b"", K1)
+    assert used.gossip == RotationRing(K2, b"", K1)
     assert next_step(used, [seen("a", follows(trust))], patience_over=False) is None, (
         "it seals with the old one"
     )
     gone = next_step(used, [seen("a", follows(used))], patience_over=False)
     assert gone is not None
-    assert gone.gossip == Ring(K2)
+    assert gone.gossip == RotationRing(K2)
 
 
 def test_what_a_node_knew_that_was_cut_off_meanwhile_is_replaced_again() -> None:
-    ring = replace(Ring(K2, b"", K1), again=True)
+    ring = replace(RotationRing(K2, b"", K1), again=True)
     assert ring.finish().again
-    assert not ring.finish().begin(name_of(b"k3")).again
+    assert not ring.finish().begin(trust_fingerprint(b"k3")).again
 
 
 def test_a_witness_needs_no_key_of_the_new_ca_and_in_a_hurry_counts_while_a_region_is_lost() -> None:

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from node.cluster import signing
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.signing import Signing
+from node.cluster.pki import certificate_signer
+from node.cluster.pki.certificate_signer import CertificateSigner
 from node.errors import RequestInvalid, Unavailable
-from node.identity import keeper
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.identity import Identity, found_cluster, load_ca_key, store_ca_key, store_identity
-from node.identity.keeper import IdentityKeeper
+from node.identity import manager
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, store_ca_key, store_identity
+from node.identity.manager import IdentityManager
 from tests.transcripts import transcribed
 from tests.waiting import until
 
@@ -41,17 +41,17 @@ class Wire:
         self._nodes[self._node_id][method] = handler
 
 
-def founder_and_voter(tmp_path: Path) -> tuple[Identity, Identity]:
+def founder_and_voter(tmp_path: Path) -> tuple[NodeIdentity, NodeIdentity]:
     """Two nodes of one cluster, the first of which holds the key."""
-    founder = found_cluster(tmp_path / "aaaa", node_id="aaaa")
+    founder = bootstrap_cluster(tmp_path / "aaaa", node_id="aaaa")
     key = load_ca_key(tmp_path / "aaaa")
     assert key is not None
     own_key, csr = make_key_and_csr("bbbb")
-    voter = Identity(
+    voter = NodeIdentity(
         node_id="bbbb",
         cluster_id=founder.cluster_id,
         ca_cert=founder.ca_cert,
-        node_cert=Authority.from_pem(founder.ca_cert, key).sign(csr, "bbbb"),
+        node_cert=CertificateAuthority.from_pem(founder.ca_cert, key).sign(csr, "bbbb"),
         node_key=own_key,
         gossip_keys=founder.gossip_keys,
     )
@@ -59,11 +59,11 @@ def founder_and_voter(tmp_path: Path) -> tuple[Identity, Identity]:
     return founder, voter
 
 
-def make(identity: Identity, data_dir: Path, nodes: dict[str, dict[str, Handler]]) -> Signing:
+def make(identity: NodeIdentity, data_dir: Path, nodes: dict[str, dict[str, Handler]]) -> CertificateSigner:
     watch = LeaderWatch()
     watch.set("aaaa", 1)
-    return Signing(
-        keeper=IdentityKeeper(data_dir, identity),
+    return CertificateSigner(
+        keeper=IdentityManager(data_dir, identity),
         calls=Wire(identity.node_id, nodes),
         watch=watch,
         members=list,
@@ -85,15 +85,15 @@ async def test_a_full_disk_does_not_end_a_voter_and_the_key_comes_when_there_is_
         loop.call_soon_threadsafe(tried.set)
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(keeper, "store_ca_key", no_room)
-    monkeypatch.setattr(signing, "_LOOK_S", 0.01)
+    monkeypatch.setattr(manager, "store_ca_key", no_room)
+    monkeypatch.setattr(certificate_signer, "_CHECK_INTERVAL_S", 0.01)
     running = asyncio.create_task(second.run())
     await tried.wait()
     tried.clear()
     await tried.wait()  # it asks again
     assert not running.done()
     assert not second.has_key
-    monkeypatch.setattr(keeper, "store_ca_key", store_ca_key)
+    monkeypatch.setattr(manager, "store_ca_key", store_ca_key)
     await until(lambda: second.has_key, every_s=0)
     running.cancel()
     assert load_ca_key(tmp_path / "bbbb") == load_ca_key(tmp_path / "aaaa")
@@ -104,4 +104,4 @@ async def test_who_has_no_vote_is_not_given_the_key(tmp_path: Path) -> None:
     founder, _ = founder_and_voter(tmp_path)
     make(founder, tmp_path / "aaaa", nodes)
     with pytest.raises(RequestInvalid, check=transcribed()):
-        await Wire("cccc", nodes).call("aaaa", signing.CA_KEY, b"", timeout_s=None)
+        await Wire("cccc", nodes).call("aaaa", certificate_signer.CA_KEY, b"", timeout_s=None)

@@ -50,7 +50,7 @@ async def test_they_are_placed_and_led_from_home_and_the_witness_never_stays_lea
         assert (await asked.drain("us1", on=True)).detail == transcribed("--region ap --role")
 
         leader, witness = await rig.leader(), rig.nodes["ap1"].raft
-        assert "ap1" not in leader.control._lens.heirs(leader.control.steering.look_again())
+        assert "ap1" not in leader.control._observer.successors(leader.control.membership.observe_now())
         elected = witness.status().elections_won_total
         await leader.raft.transfer_leadership("ap1")
         await until(lambda: witness.status().elections_won_total > elected and not witness.is_leader)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from node.cluster import leading, shortfall
-from node.cluster.autopilot import Action, Learn, Promote
+from node.cluster.membership.autopilot import Action, Learn, Promote
+from node.cluster.regions import leader_placement, resilience_report
 from tests.regions_world import TWO_TWO_ONE, World
 from tests.transcripts import Transcribed, transcribed
 
@@ -18,7 +18,9 @@ def grown(nodes: str, *, voters: int = 3, home: str = "a") -> World:
 def missing(world: World, *workers: str) -> str:
     regions = {*map(world.region, world.members), *workers}
     return "; ".join(
-        shortfall.missing(world.now(), world.memory, regions=regions, voters=world.settings.voters)
+        resilience_report.describe_shortfall(
+            world.now(), world.memory, regions=regions, voters=world.settings.voters
+        )
     )
 
 
@@ -68,9 +70,9 @@ def test_a_cluster_of_one_region_grows_into_three_and_no_other_region_is_ever_fa
 def test_one_region_is_left_to_the_autopilot_without_regions_also_while_a_removed_node_votes() -> None:
     world = World(["a1", "a2", "a3"])
     world.members.remove("a3")
-    assert not leading.has_regions(world.now())
-    assert not leading.has_regions(World(["_1", "_2", "_3"]).now())
-    assert leading.has_regions(World(["_1", "_2", "a3"]).now())
+    assert not leader_placement.has_regions(world.now())
+    assert not leader_placement.has_regions(World(["_1", "_2", "_3"]).now())
+    assert leader_placement.has_regions(World(["_1", "_2", "a3"]).now())
 
 
 def test_one_in_each_region_become_five_only_when_both_newcomers_are_ready() -> None:

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from node.authorization.evaluator import TENANT
+from node.authorization.permissions import Permission
 from node.caller import acting_as
-from node.cluster.forward import ClusterEngine
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.standby import Standby
-from node.features.access.background import ApiAccess
-from node.features.access.leader import Admitting
-from node.features.rules.background import CallRights
-from node.rights.judge import TENANT
-from node.rights.permissions import Permission
+from node.cluster.membership.standby import StandbyDetector
+from node.cluster.rpc.forwarding import ClusterEngine
+from node.features.access.policies.background import CallAuthorizationService
+from node.features.access.tokens.background import ApiAccess
+from node.features.access.tokens.leader import AccessRegistry
 from tests.features.rules.test_background import ANN, Leader
 from tests.unit.coordinator.test_access import Handler, Wire, running
 
@@ -33,10 +33,10 @@ from tests.unit.coordinator.test_access import Handler, Wire, running
     ],
 )
 def test_who_is_a_standby(is_named: bool, unheard_s: float, unconfirmed_s: float, is_one: bool) -> None:
-    standby = Standby()
-    standby.is_named = is_named
+    standby = StandbyDetector()
+    standby.is_in_configuration = is_named
     standby.unheard_s, standby.unconfirmed_s = lambda: unheard_s, lambda: unconfirmed_s
-    assert standby.is_one() is is_one
+    assert standby.is_standby() is is_one
 
 
 async def test_tokens_rules_and_freshness_are_the_leaders_there(tmp_path: Path) -> None:
@@ -49,14 +49,14 @@ async def test_tokens_rules_and_freshness_are_the_leaders_there(tmp_path: Path) 
     for name in ("new", "old"):
         (tmp_path / name).mkdir()
     async with running(tmp_path / "new", {}) as new, running(tmp_path / "old", {}) as old:
-        ApiAccess(calls=Wire("leader", nodes), watch=watch, admitting=Admitting(new.engine))
-        former = ApiAccess(calls=Wire("former", nodes), watch=own, admitting=Admitting(old.engine))
+        ApiAccess(calls=Wire("leader", nodes), watch=watch, registry=AccessRegistry(new.engine))
+        former = ApiAccess(calls=Wire("former", nodes), watch=own, registry=AccessRegistry(old.engine))
         made, _ = await former.create(name="ci", tenant="acme", role="viewer", ttl_s=60.0)
-        await Admitting(old.engine).create(made, 60.0)
+        await AccessRegistry(old.engine).create(made, 60.0)
         await former.revoke(made.id)
         leader = Leader()
         leader.answer = "no"
-        rights = CallRights(leader.ask, old.engine.rights, is_standby=own.is_standby)
+        rights = CallAuthorizationService(leader.ask, old.engine.authorizer, is_standby=own.is_standby)
         engine = ClusterEngine(node_id="former", local=old.engine, calls=Wire("engine", nodes), watch=own)
         assert await former.find(made.id) is not None
         assert rights.are_given(ANN) is False

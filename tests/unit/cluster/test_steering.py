@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from node.beat import until_beat
-from node.cluster.autopilot import decide
+from node.cluster.membership.autopilot import decide
 from node.coordinator.engine import ExecutionView, StartRequest
 from node.errors import Overloaded, StorageFull
 from tests.cluster_rig import AUTOPILOT, Rig
@@ -22,9 +22,9 @@ START = StartRequest(
 
 async def test_a_stopping_leader_hands_over_and_others_have_nothing_to_do(three: Rig) -> None:
     leader = await three.leader()
-    assert await leader.control.steering.step_down(3.0)
+    assert await leader.control.membership.step_down(3.0)
     assert not leader.raft.is_leader
-    assert await leader.control.steering.step_down(3.0)  # it does not lead any more
+    assert await leader.control.membership.step_down(3.0)  # it does not lead any more
     assert (await three.leader()) is not leader
 
 
@@ -44,7 +44,7 @@ async def test_a_leader_with_a_full_disk_gives_way_to_a_voter_with_room(three: R
 
 async def test_a_start_at_a_full_leader_is_to_come_back_when_a_voter_with_room_leads(three: Rig) -> None:
     full = await three.leader()
-    await until(lambda: full.control.steering.relief_s() is not None)
+    await until(lambda: full.control.membership.relief_s() is not None)
     full.coordinator.has_no_room = "disk is full"
     (refusal,) = await full.coordinator.start([START])
     assert isinstance(refusal, Overloaded)
@@ -74,7 +74,7 @@ async def test_a_leader_with_a_wish_for_five_says_what_is_missing(tmp_path: Path
         node = await rig.found("n1")
         view = await node.control.view()
         assert view.voters_wanted == 5
-        await until(lambda: "4 more nodes" in node.control.steering.last_decision.next)
+        await until(lambda: "4 more nodes" in node.control.membership.last_decision.next)
     finally:
         await rig.close()
 
@@ -83,7 +83,7 @@ async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_t
     three: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     leader = await three.leader()
-    steering = leader.control.steering
+    steering = leader.control.membership
     await until(lambda: leader.raft.rests and not steering.last_decision.next)
     beats, looks = [], []
 
@@ -95,8 +95,8 @@ async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_t
         looks.append(leader.raft.rests)
         return decide(*seen)
 
-    monkeypatch.setattr("node.cluster.steering.until_beat", counted_beat)
-    monkeypatch.setattr("node.cluster.steering.decide", counted_look)
+    monkeypatch.setattr("node.cluster.membership.controller.until_beat", counted_beat)
+    monkeypatch.setattr("node.cluster.membership.controller.decide", counted_look)
     await until(lambda: sum(beats) >= 3 * 20)
     assert len(looks) >= 2
     assert sum(looks) <= 10
@@ -109,9 +109,9 @@ async def test_at_rest_fewer_looks_are_taken_and_a_voter_that_goes_is_seen_all_t
 async def test_a_leader_at_rest_whose_disk_is_full_gives_way_without_waiting_for_a_look(
     three: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.cluster.steering.RESTING_LOOKS", 10**6)
+    monkeypatch.setattr("node.cluster.membership.controller.IDLE_INTERVALS", 10**6)
     leader = await three.leader()
-    await until(lambda: leader.raft.rests and not leader.control.steering.last_decision.next)
+    await until(lambda: leader.raft.rests and not leader.control.membership.last_decision.next)
     await asyncio.sleep(3 * AUTOPILOT.interval_s)
     leader.coordinator.has_no_room = "disk is full"
     await until(lambda: not leader.raft.is_leader)

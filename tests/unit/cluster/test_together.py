@@ -8,7 +8,13 @@ from functools import partial
 import pytest
 
 from node.caller import Caller, acting_as
-from node.cluster.together import AT_ONCE, READS_MAX, is_among_others, read_with_others, together
+from node.cluster.rpc.read_batcher import (
+    READS_MAX,
+    TASKS_PER_ITERATION,
+    is_in_batch,
+    read_in_batch,
+    run_batched,
+)
 from node.errors import NotFound, Unavailable
 
 
@@ -28,7 +34,7 @@ class Leader:
 async def read(payload: bytes, times: int = 1):
     try:
         for _ in range(times):
-            payload = await read_with_others("engine.get", payload)
+            payload = await read_in_batch("engine.get", payload)
     except (NotFound, Unavailable) as error:
         return error.code
     return payload
@@ -40,7 +46,7 @@ async def test_all_reads_of_a_round_are_one_call_and_each_gets_its_own_answer() 
         partial(read, b"gone"),
         partial(read, b"big"),
     ]
-    found = await together(works, leader)
+    found = await run_batched(works, leader)
     assert found == [b"%d" % at + b"!" * (1 + at % 2) for at in range(300)] + ["not_found", None]
     assert [len(call[0][1]) for call in leader.calls] == [302, 150]
 
@@ -51,7 +57,12 @@ async def test_each_read_is_for_the_caller_of_its_own_task() -> None:
             return await read(name.encode())
 
     leader = Leader()
-    assert await together([partial(read_as, name) for name in "abab"], leader) == [b"a!", b"b!", b"a!", b"b!"]
+    assert await run_batched([partial(read_as, name) for name in "abab"], leader) == [
+        b"a!",
+        b"b!",
+        b"a!",
+        b"b!",
+    ]
     assert [(by.subject, [payload for _, payload in each]) for by, each in leader.calls[0]] == [
         ("a", [b"a", b"a"]),
         ("b", [b"b", b"b"]),
@@ -72,9 +83,9 @@ async def test_a_few_run_in_a_turn_of_the_loop_and_a_call_has_a_bound() -> None:
         turns[-1] += 1
 
     counting = loop.call_soon(next_turn)
-    await together([work] * (READS_MAX + 100), leader)
+    await run_batched([work] * (READS_MAX + 100), leader)
     counting.cancel()
-    assert max(turns) <= 2 * AT_ONCE
+    assert max(turns) <= 2 * TASKS_PER_ITERATION
     assert len(leader.calls) == 2
 
 
@@ -86,31 +97,31 @@ async def test_one_that_waits_for_another_holds_nobody_back_for_ever() -> None:
         has_read.set()
         return found
 
-    assert (await together([has_read.wait] * (2 * AT_ONCE) + [reads], Leader()))[-1] == b"x!"
+    assert (await run_batched([has_read.wait] * (2 * TASKS_PER_ITERATION) + [reads], Leader()))[-1] == b"x!"
 
 
 async def test_a_call_that_fails_fails_for_each() -> None:
     async def no_leader(reads):
         raise Unavailable("nobody leads")
 
-    assert await together([partial(read, b"x")] * 3, no_leader) == ["unavailable"] * 3
+    assert await run_batched([partial(read, b"x")] * 3, no_leader) == ["unavailable"] * 3
 
 
 async def test_a_task_that_a_piece_of_work_begins_reads_by_itself_and_so_do_all_without_a_way() -> None:
     async def asks() -> bool:
-        return is_among_others()
+        return is_in_batch()
 
     async def begins() -> bool:
         return await asyncio.create_task(asks())
 
-    assert await together([asks, begins], Leader()) == [True, False]
-    assert await together([asks], None) == [False]
-    assert not is_among_others()
+    assert await run_batched([asks, begins], Leader()) == [True, False]
+    assert await run_batched([asks], None) == [False]
+    assert not is_in_batch()
 
 
 async def test_no_task_outlives_who_has_given_up() -> None:
     before = asyncio.all_tasks()
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
-            await together([asyncio.Event().wait] * 50, Leader())
+            await run_batched([asyncio.Event().wait] * 50, Leader())
     assert asyncio.all_tasks() == before

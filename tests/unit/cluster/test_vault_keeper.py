@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from node.api.problems import problem_object
-from node.cluster.asking import Asker
+from node.api.responses.problems import problem_object
 from node.cluster.leader_watch import LeaderWatch
-from node.cluster.vault_keeper import KeyMissing, VaultKeeper
+from node.cluster.rpc.leader_client import LeaderClient
+from node.cluster.vault_manager import KeyMissing, VaultManager
 from node.cluster.vault_rows import PUT
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.feature_levels import LEVEL
 from node.errors import NotFound, RequestInvalid, Unavailable
-from node.features.rules.state import PutRules
+from node.features.access.policies.state import PutPolicies
 from node.identity.master_keys import MasterKeys
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import MemoryLog, running
@@ -59,10 +59,10 @@ class Cluster:
         self.coordinator = coordinator
         self.leader = self.node(OLD, replica=True)
 
-    def node(self, *keys: bytes, replica: bool = False, seed: int = 1) -> VaultKeeper:
-        return VaultKeeper(
+    def node(self, *keys: bytes, replica: bool = False, seed: int = 1) -> VaultManager:
+        return VaultManager(
             calls=self.wire,
-            asker=Asker(self.wire, self.watch, rng=random.Random(seed)),
+            leader_client=LeaderClient(self.wire, self.watch, rng=random.Random(seed)),
             coordinator=self.coordinator if replica else None,
             masters=MasterKeys(list(keys)) if keys else None,
             encrypts=True,
@@ -78,11 +78,11 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 
 async def test_two_nodes_that_seal_first_at_once_end_with_one_key(cluster: Cluster) -> None:
     one, other = cluster.node(OLD, seed=2), cluster.node(OLD, seed=3)
-    sealers = await asyncio.gather(one.sealer_for_new("shop"), other.sealer_for_new("shop"))
+    sealers = await asyncio.gather(one.encryptor_for_new("shop"), other.encryptor_for_new("shop"))
     assert sealers[0] is not None
     assert sealers[1] is not None
-    assert sealers[1].open(sealers[0].seal(b"\xc0")) == b"\xc0"
-    assert sealers[0].mark("key", "a") == sealers[1].mark("key", "a")
+    assert sealers[1].decrypt(sealers[0].encrypt(b"\xc0")) == b"\xc0"
+    assert sealers[0].hash_text("key", "a") == sealers[1].hash_text("key", "a")
     assert cluster.leader.keys("shop") is not None
     assert cluster.leader.keys("another") is None
 
@@ -109,12 +109,12 @@ async def test_rules_that_were_taken_away_are_forgotten_under_a_leader_that_know
         worker = cluster.node(OLD)
         worker.changed_at(0)
         assert not worker.is_behind("shop")
-        await rig.engine.propose(PutRules("shop", text, 0, "ada"))
+        await rig.engine.propose(PutPolicies("shop", text, 0, "ada"))
         worker.changed_at(rig.engine.replica.vault_index)
         assert worker.is_behind("shop")
         await worker.catch_up("shop")
         assert worker.rule_texts("shop") == (text,)
-        await rig.engine.propose(PutRules("shop", "", 1, "ada"))
+        await rig.engine.propose(PutPolicies("shop", "", 1, "ada"))
         await rig.engine.flush()
     async with running(tmp_path, {}, log=log) as rig:
         cluster.coordinator = rig.engine
@@ -128,7 +128,7 @@ async def test_rules_that_were_taken_away_are_forgotten_under_a_leader_that_know
 async def test_a_dead_leader_is_not_waited_for_when_there_is_another(cluster: Cluster) -> None:
     cluster.watch.set("dead", 2)
     async with asyncio.timeout(4):
-        sealing = asyncio.create_task(cluster.node(OLD).sealer_for_new("shop"))
+        sealing = asyncio.create_task(cluster.node(OLD).encryptor_for_new("shop"))
         await until(lambda: cluster.wire.asked, every_s=0)
         cluster.watch.set("leader", 3)
         assert await sealing is not None
@@ -136,7 +136,7 @@ async def test_a_dead_leader_is_not_waited_for_when_there_is_another(cluster: Cl
 
 async def test_keys_are_the_same_object_until_they_change(cluster: Cluster) -> None:
     """Runners are given them when it is another one."""
-    await cluster.leader.sealer_for_new("shop")
+    await cluster.leader.encryptor_for_new("shop")
     before = cluster.leader.keys("shop")
     await cluster.leader.set_secret("shop", "TOKEN", "secret-value")
     assert cluster.leader.keys("shop") is before
@@ -174,7 +174,7 @@ async def test_without_a_master_key_it_is_said_what_to_do(cluster: Cluster) -> N
     assert (problem["status"], problem["code"]) == (503, "key_missing")
     assert "--master-key-file" in problem["what_to_do"]
     with pytest.raises(Unavailable, match="--master-key-file"):
-        await bare.sealer_for_new("shop")
+        await bare.encryptor_for_new("shop")
 
 
 @pytest.mark.parametrize(

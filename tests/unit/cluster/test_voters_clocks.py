@@ -4,9 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from node.cluster import facts
-from node.cluster.facts import FactsBook, NodeFacts
-from node.cluster.voters_clocks import CLOCK_AGE_MAX_S, CLOCKS_WAIT_S, NEVER, VotersClocks, shown_by_majority
+from node.cluster.membership import facts
+from node.cluster.membership.facts import NodeFacts, NodeFactsRegistry
+from node.cluster.membership.quorum_clock import (
+    CLOCK_AGE_MAX_S,
+    CLOCKS_WAIT_S,
+    NEVER,
+    QuorumClock,
+    majority_time,
+)
 
 EPOCH = 1_700_000_000.0
 
@@ -29,7 +35,7 @@ EPOCH = 1_700_000_000.0
     ],
 )
 def test_a_moment_has_come_when_a_majority_of_the_clocks_shows_it(clocks, voters, shown):
-    assert shown_by_majority(clocks, voters) == shown
+    assert majority_time(clocks, voters) == shown
 
 
 class Leader:
@@ -39,8 +45,8 @@ class Leader:
         self.passed_s = 1000.0
         self.ahead_s = 0.0
         self.voters = [f"n{number + 1}" for number in range(voters)]
-        self.book = FactsBook(self.monotonic)
-        self.clocks = VotersClocks("n1", self, self.book, lambda: self.voters)
+        self.book = NodeFactsRegistry(self.monotonic)
+        self.clocks = QuorumClock("n1", self, self.book, lambda: self.voters)
 
     def monotonic(self) -> float:
         return self.passed_s
@@ -52,7 +58,7 @@ class Leader:
         """None: a release that tells no clock."""
         for node_id, ahead in ahead_s.items():
             wall = 0.0 if ahead is None else EPOCH + self.passed_s + ahead
-            await self.book.take(node_id, facts.encode(NodeFacts(wall=wall)))
+            await self.book.handle_report(node_id, facts.encode(NodeFacts(wall=wall)))
 
     def off_s(self) -> float:
         """How far what dates go by is from the true time."""
@@ -114,7 +120,7 @@ async def test_a_new_leader_waits_for_a_majority_of_the_clocks_and_forgets_what_
     await leader.hear(n3=0.0)
     assert leader.off_s() == 0.0
     leader.passed_s += 1.0
-    leader.clocks.begin()
+    leader.clocks.reset()
     assert leader.clocks.now() == NEVER
 
 
@@ -164,7 +170,7 @@ async def test_dates_do_not_wait_for_ever_for_voters_that_tell_nothing(caplog):
 async def test_no_clock_is_made_of_a_number_that_is_none():
     leader = Leader(voters=2)
     for wall in (float("nan"), float("inf"), -1.0):
-        await leader.book.take("n2", facts.encode(NodeFacts(wall=wall)))
+        await leader.book.handle_report("n2", facts.encode(NodeFacts(wall=wall)))
         assert leader.off_s() == 0.0
 
 

@@ -25,9 +25,9 @@ from thaiyyal import (
     StepTypeError,
     trigger,
 )
-from thaiyyal.contract.calling import checked, partitions_of
-from thaiyyal.contract.describing import describe_connection, describe_step
-from thaiyyal.contract.plain import NotPlain, pack, unpack
+from thaiyyal.contract.introspection import describe_connection, describe_step
+from thaiyyal.contract.invocation import list_partitions, validate_yielded
+from thaiyyal.contract.serialization import NotPlain, pack, unpack
 from thaiyyal.contract.triggers import Trigger
 from thaiyyal.step_types import describe
 from thaiyyal.testing import opened, reading, run_step
@@ -144,13 +144,13 @@ async def test_positions_and_partitions_are_bounded():
     async def numbered(*, count):
         return range(count)
 
-    checked(Event(1, position="ä" * 2048), has_positions=True)
+    validate_yielded(Event(1, position="ä" * 2048), has_positions=True)
     with pytest.raises(StepFailed, check=transcribed("4096")):
-        checked(Event(1, position="ä" * 2048 + "a"), has_positions=True)
+        validate_yielded(Event(1, position="ä" * 2048 + "a"), has_positions=True)
     declared = Trigger("desk.parts", numbered, numbered)
-    assert len(await partitions_of(declared, {"count": 1024}, None)) == 1024
+    assert len(await list_partitions(declared, {"count": 1024}, None)) == 1024
     with pytest.raises(StepFailed, check=transcribed("1024")):
-        await partitions_of(declared, {"count": 1025}, None)
+        await list_partitions(declared, {"count": 1025}, None)
 
 
 def test_the_secret_of_another_library_is_not_taken_for_a_readable_field():

@@ -19,16 +19,17 @@ import msgspec
 
 from node.coordinator.coordinator import Coordinator
 from node.coordinator.engine import StartRequest
-from node.coordinator.leader.remote import RemoteSettings, RemoteWorkers
+from node.coordinator.leader.workers.remote_workers import RemoteSettings, RemoteWorkers
 from node.coordinator.settings import Settings
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import LEVEL
-from node.coordinator.state.members import Member
 from node.errors import Overloaded
 from node.features import schema
+from node.language.messages import ControlPlan, SegmentResult, Task
 from node.worker.agent import AgentSettings, WorkerAgent
-from node.worker.messages import Lost, TaskFrame, TaskHeartbeat, TaskOutcome
-from node.worker.session import TaskPort, WorkerInfo, decode
+from node.worker.messages import AttemptLoss, TaskFrame, TaskHeartbeat, TaskOutcome
+from node.worker.task_protocol import TaskPort, WorkerInfo, decode
 from raft.driver import LeaderReady
 from raft.effects import Role, RoleChanged
 from raft.errors import NotLeader, OutcomeUnknown
@@ -37,7 +38,6 @@ from tests.sim.coordinator.virtual import run
 from tests.unit.coordinator.plans import stopped
 from tests.unit.coordinator.rig import Plans, echo
 from tests.waiting import until
-from workflow.messages import ControlPlan, SegmentResult, Task
 
 encode = msgspec.msgpack.Encoder().encode
 EPOCH = 1_700_000_000.0
@@ -64,7 +64,7 @@ async def only(cluster: Cluster, name: str) -> None:
     for id, worker in cluster.all().items():
         if id != name:
             worker.pool.credits_max = 0
-            worker.agent.use(worker.pool)
+            worker.agent.set_pool(worker.pool)
     await asyncio.sleep(0.01)
 
 
@@ -151,7 +151,7 @@ class Net:
         return [m for _, to, m in self.log if isinstance(m, kind) and target in (None, to)]
 
 
-Behave = Callable[[Task], SegmentResult | Lost | None]
+Behave = Callable[[Task], SegmentResult | AttemptLoss | None]
 
 
 class FakePool:
@@ -184,9 +184,9 @@ class FakePool:
                 self.finish(key, result)
         self.peak = max(self.peak, len(self.frames))
 
-    def finish(self, key: Any, result: SegmentResult | Lost) -> None:
+    def finish(self, key: Any, result: SegmentResult | AttemptLoss) -> None:
         del self.frames[key]
-        lost = result if isinstance(result, Lost) else None
+        lost = result if isinstance(result, AttemptLoss) else None
         outcome = TaskOutcome(*key, None if lost else encode(result), lost)
         asyncio.get_running_loop().call_soon(self._deliver, outcome)
 
@@ -206,7 +206,7 @@ class FakePool:
     def lose_writes(self, code: Any, reason: str) -> int:
         keys = [key for key, frame in self.frames.items() if frame.effect == "write"]
         for key in keys:
-            self.finish(key, Lost(code, reason, True, False))
+            self.finish(key, AttemptLoss(code, reason, True, False))
         return len(keys)
 
     def give_back(self, keys: Any, *, cancelled: bool = False) -> None:
@@ -215,7 +215,7 @@ class FakePool:
         for key in keys:
             if key in self.frames and key in self.unbegun:
                 self.started.remove(key)
-                self.finish(key, Lost("not_taken", "the node leaves", False, False))
+                self.finish(key, AttemptLoss("not_taken", "the node leaves", False, False))
 
     def give_up(self, keys: Any) -> None:
         for key in keys:
@@ -255,7 +255,7 @@ class Worker:
             rng=self.cluster.rng,
         )
         self.pool.agent = self.agent
-        self.agent.use(self.pool)
+        self.agent.set_pool(self.pool)
 
     def stop(self) -> None:
         """kill -9: links break, whatever ran is gone."""
@@ -428,7 +428,7 @@ class Cluster:
         _, token = await self.coordinator.create_token("any", 3600.0, len(node_ids))
         for id in node_ids:
             info = self.all()[id].info
-            member = Member(
+            member = ClusterMember(
                 id,
                 info.address,
                 info.api_address,

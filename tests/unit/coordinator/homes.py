@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from node.coordinator.state.audit_records import CLUSTER
-from node.coordinator.state.payloads import PAYLOADS
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.state import State
 from node.coordinator.state.tables import Rows, Table
 from node.features import schema

@@ -10,28 +10,25 @@ from typing import Any
 import msgspec
 
 from node.caller import Caller
-from node.coordinator.leader.scheduler import key_of
+from node.coordinator.leader.scheduling.scheduler import key_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.effects import Accepted, Effects, EndedChild
+from node.coordinator.state.effects import Effects, EndedChild, StartAccepted
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.payloads import PAYLOADS
+from node.coordinator.state.resources.payloads import PAYLOADS
 from node.coordinator.state.state import (
     Attempt,
     AttemptKey,
-    Definition,
     Execution,
     Stage,
     State,
+    StoredDefinition,
     encode_execution,
     scopes_of,
 )
 from node.coordinator.state.tables import Rows, Table
 from node.features import schema
-from node.worker.messages import ToStop
-from node.worker.outside_errors import error_result, stop_error
-from tests.unit.coordinator.homes import IN_TWO, written
-from workflow.messages import (
+from node.language.messages import (
     BodyPlan,
     ControlPlan,
     Edge,
@@ -43,6 +40,9 @@ from workflow.messages import (
     StepPolicy,
     Wait,
 )
+from node.worker.messages import ToStop
+from node.worker.task_errors import error_result, stop_error
+from tests.unit.coordinator.homes import IN_TWO, written
 
 
 class Seg(msgspec.Struct):
@@ -206,7 +206,7 @@ def tells_the_store(state: State) -> Iterator[None]:
 def _written(table: Table[Any], rows: Rows[Any, Any]) -> dict[Any, object]:
     if table is PAYLOADS:  # references are counted anew by whoever loads them
         return {key: table.pack(msgspec.structs.replace(row, references=0)) for key, row in rows.items()}
-    return {key: row if isinstance(row, Definition) else table.pack(row) for key, row in rows.items()}
+    return {key: row if isinstance(row, StoredDefinition) else table.pack(row) for key, row in rows.items()}
 
 
 class Machine:
@@ -253,7 +253,7 @@ class Machine:
         """Start an execution and return it."""
         fx = self.do(start(plan, id, **fields))
         answer = fx.answers[0]
-        assert isinstance(answer, Accepted), answer
+        assert isinstance(answer, StartAccepted), answer
         assert answer.execution is not None
         return answer.execution
 

@@ -12,13 +12,13 @@ from typing import Any
 import msgspec
 
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.definitions import Compiled
+from node.coordinator.definition_cache import CompiledDefinition
 from node.coordinator.engine import StartRequest
 from node.coordinator.settings import Settings
 from node.features import schema
-from node.worker.messages import Lost, TaskFrame, TaskOutcome
+from node.language.messages import ControlPlan, SegmentResult, Task
+from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome
 from raft.driver import LeaderReady
-from workflow.messages import ControlPlan, SegmentResult, Task
 
 encode = msgspec.msgpack.Encoder().encode
 
@@ -77,7 +77,7 @@ class MemoryLog:
         return self.coordinator.replica.applied_index
 
 
-Behave = Callable[[Task], SegmentResult | Lost | None]
+Behave = Callable[[Task], SegmentResult | AttemptLoss | None]
 
 
 class FakeWorkers:
@@ -109,11 +109,11 @@ class FakeWorkers:
     ) -> None:
         self.cancelled.append((execution_id, segment, path, attempt))
 
-    def finish(self, task: Task, result: SegmentResult | Lost) -> None:
+    def finish(self, task: Task, result: SegmentResult | AttemptLoss) -> None:
         """Report this task."""
         key = (task.execution_id, task.segment, task.path, task.attempt)
         del self.running[key]
-        if isinstance(result, Lost):
+        if isinstance(result, AttemptLoss):
             self._outcomes.append(TaskOutcome(*key, lost=result))
         else:
             self._outcomes.append(TaskOutcome(*key, result=encode(result)))
@@ -122,7 +122,7 @@ class FakeWorkers:
 
     def _deliver(self) -> None:
         outcomes, self._outcomes = self._outcomes, []
-        self._coordinator.leader.reporting.outcomes(self.id, outcomes)
+        self._coordinator.leader.reports.handle_outcomes(self.id, outcomes)
 
 
 class Plans:
@@ -132,11 +132,11 @@ class Plans:
         self.plans = dict(plans)
         self.compiled = 0
 
-    def __call__(self, raw: bytes, packages: object = None) -> Compiled:
+    def __call__(self, raw: bytes, packages: object = None) -> CompiledDefinition:
         self.compiled += 1
         name = raw.decode().strip().strip('"')
         plan = self.plans[name]
-        return Compiled(plan.hash, f'"{name}"'.encode(), plan, encode(plan), "w")
+        return CompiledDefinition(plan.hash, f'"{name}"'.encode(), plan, encode(plan), "w")
 
 
 class Rig:

@@ -7,19 +7,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.api.authentication import Forbidden
+from node.api.auth.authentication import Forbidden
 from node.caller import Caller, acting_as
 from node.cluster.leader_watch import LeaderWatch
 from node.coordinator.run import commands as c
-from node.coordinator.state.access import Access, AccessLimits, Quota
-from node.coordinator.state.api_tokens import ApiToken, matches, new_secret, parse
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.auth.access import AccessLimits, AccessTables, Quota
+from node.coordinator.state.auth.api_tokens import ApiToken, matches, new_secret, parse
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
 from node.errors import NotFound, RequestInvalid, Unavailable
-from node.features.access.background import AccessServiceSettings, ApiAccess
-from node.features.access.leader import Admitting
+from node.features.access.tokens.background import AccessServiceSettings, ApiAccess
+from node.features.access.tokens.leader import AccessRegistry
 from tests.transcripts import transcribed
 from tests.unit.cluster.test_signing import Handler, Wire
 from tests.unit.coordinator.plans import Machine
@@ -51,12 +51,12 @@ def test_a_token_is_made_once_used_and_revoked() -> None:
     assert machine.state.access.tokens["aa"].used_at == machine.state.now
     assert machine.do(c.RevokeApiToken("aa")).answers[-1] is None
     refused = machine.do(c.RevokeApiToken("aa")).answers[-1]
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, CommandRefused)
     assert refused.code == "not_found"
 
 
 def test_tokens_that_have_expired_make_room_and_then_it_is_full() -> None:
-    access, limits = Access(), AccessLimits(api_tokens_max=2, quotas_max=1)
+    access, limits = AccessTables(), AccessLimits(api_tokens_max=2, quotas_max=1)
     access.create(token("old", expires_at=5.0), 1.0, limits)
     access.create(token("a"), 1.0, limits)
     access.create(token("b"), 9.0, limits)
@@ -100,7 +100,7 @@ async def test_admins_of_a_tenant_make_see_and_revoke_its_tokens_and_no_others(t
     watch = LeaderWatch()
     watch.set("leader", 1)
     async with running(tmp_path, {}) as rig:
-        leader = ApiAccess(calls=Wire("leader", nodes), watch=watch, admitting=Admitting(rig.engine))
+        leader = ApiAccess(calls=Wire("leader", nodes), watch=watch, registry=AccessRegistry(rig.engine))
         with acting_as(admin("acme")):
             made, text = await leader.create(name="ci\x1b[31m", tenant="acme", role="viewer", ttl_s=60.0)
             with pytest.raises(Forbidden):
@@ -131,11 +131,11 @@ async def test_a_node_without_a_replica_asks_and_remembers_for_a_short_time(tmp_
     nodes: dict[str, dict[str, Handler]] = {}
     watch, now = LeaderWatch(), [100.0]
     watch.set("leader", 1)
-    settings = AccessServiceSettings(remember_s=5.0, questions_per_s_max=3)
+    settings = AccessServiceSettings(cache_ttl_s=5.0, lookups_per_s_max=3)
     async with running(tmp_path, {}) as rig:
-        leader = ApiAccess(calls=Wire("leader", nodes), watch=watch, admitting=Admitting(rig.engine))
+        leader = ApiAccess(calls=Wire("leader", nodes), watch=watch, registry=AccessRegistry(rig.engine))
         worker = ApiAccess(
-            calls=Wire("worker", nodes), watch=watch, admitting=None, settings=settings, clock=lambda: now[0]
+            calls=Wire("worker", nodes), watch=watch, registry=None, settings=settings, clock=lambda: now[0]
         )
         made, _ = await leader.create(name="ci", tenant="acme", role="viewer", ttl_s=60.0)
         assert await worker.find(made.id) == made

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from node.coordinator.leader.admission import Admission
+from node.coordinator.leader.admission.controller import AdmissionController
 from node.coordinator.settings import Settings
-from node.coordinator.state.access import AccessLimits, Quota
+from node.coordinator.state.auth.access import AccessLimits, Quota
 from node.coordinator.state.state import State
 from node.errors import Overloaded
 from tests.unit.coordinator.plans import chain, done
@@ -32,8 +32,8 @@ class Figures:
         return self.waiting if tenant == "a" else 0
 
 
-def admission(figures: Figures, **limits: int) -> Admission:
-    return Admission(Settings(**limits), figures, figures)
+def admission(figures: Figures, **limits: int) -> AdmissionController:
+    return AdmissionController(Settings(**limits), figures, figures)
 
 
 def refused(limit: str, error: Overloaded | None) -> None:
@@ -47,15 +47,15 @@ def test_a_tenant_at_its_limit_is_refused_and_the_others_are_not():
     state = State()
     state.count_live("a", 3, 500)
     limits = {"executions_live_per_tenant_max": 3}
-    refused("executions_live_per_tenant_max", admission(Figures(), **limits).start(state, "a", 0))
-    assert admission(Figures(), **limits).start(state, "b", 0) is None
+    refused("executions_live_per_tenant_max", admission(Figures(), **limits).start_refusal(state, "a", 0))
+    assert admission(Figures(), **limits).start_refusal(state, "b", 0) is None
     refused(
         "state_bytes_per_tenant_max",
-        admission(Figures(), state_bytes_per_tenant_max=500).start(state, "a", 0),
+        admission(Figures(), state_bytes_per_tenant_max=500).start_refusal(state, "a", 0),
     )
     full = admission(Figures(waiting=7), tasks_queued_per_tenant_max=7)
-    refused("tasks_queued_per_tenant_max", full.start(state, "a", 0))
-    assert full.start(state, "b", 0) is None
+    refused("tasks_queued_per_tenant_max", full.start_refusal(state, "a", 0))
+    assert full.start_refusal(state, "b", 0) is None
 
 
 def test_a_quota_of_a_tenant_takes_the_place_of_the_limit_for_all():
@@ -69,20 +69,28 @@ def test_a_quota_of_a_tenant_takes_the_place_of_the_limit_for_all():
         (Quota(tasks_queued_max=7), "tasks_queued_per_tenant_max"),
     ):
         state.access.set_quota("a", quota, limits)
-        refused(limit, admission(Figures(waiting=7)).start(state, "a", 0))
-        assert admission(Figures(waiting=7)).start(state, "b", 0) is None
+        refused(limit, admission(Figures(waiting=7)).start_refusal(state, "a", 0))
+        assert admission(Figures(waiting=7)).start_refusal(state, "b", 0) is None
     state.access.set_quota("a", Quota(executions_live_max=4), limits)
-    assert admission(Figures(), executions_live_per_tenant_max=1).start(state, "a", 0) is None
+    assert admission(Figures(), executions_live_per_tenant_max=1).start_refusal(state, "a", 0) is None
 
 
 def test_limits_of_the_whole_name_themselves():
     state = State()
     state.held = 1000
-    refused("tasks_queued_max", admission(Figures(waiting=9), tasks_queued_max=9).start(state, "b", 0))
-    refused("state_bytes_max", admission(Figures(size=1), state_bytes_max=1001).start(state, "b", 0))
-    refused("history_waiting_max", admission(Figures(), history_waiting_max=5).start(state, "b", 5))
-    refused("inbox_commands_max", admission(Figures(commands=5), inbox_commands_max=5).start(state, "b", 0))
-    refused("executions_live_max", admission(Figures(commands=5), executions_live_max=5).start(state, "b", 0))
+    refused(
+        "tasks_queued_max", admission(Figures(waiting=9), tasks_queued_max=9).start_refusal(state, "b", 0)
+    )
+    refused("state_bytes_max", admission(Figures(size=1), state_bytes_max=1001).start_refusal(state, "b", 0))
+    refused("history_waiting_max", admission(Figures(), history_waiting_max=5).start_refusal(state, "b", 5))
+    refused(
+        "inbox_commands_max",
+        admission(Figures(commands=5), inbox_commands_max=5).start_refusal(state, "b", 0),
+    )
+    refused(
+        "executions_live_max",
+        admission(Figures(commands=5), executions_live_max=5).start_refusal(state, "b", 0),
+    )
 
 
 def test_starts_stop_before_signals_and_signals_before_hand_outs():
@@ -92,11 +100,11 @@ def test_starts_stop_before_signals_and_signals_before_hand_outs():
     state = State()
     for held in (0, 999_999, 1_000_000, 1_199_999, 1_200_000, 1_380_000, 1_395_000, 2_000_000):
         state.held = held
-        hand_outs = judge.hand_outs(state)
+        hand_outs = judge.dispatch_allowance(state)
         seen.append(
             (
-                judge.start(state, "a", 0) is None,
-                judge.signal(state) is None,
+                judge.start_refusal(state, "a", 0) is None,
+                judge.signal_refusal(state) is None,
                 hand_outs is None or hand_outs > 0,
             )
         )
@@ -117,16 +125,16 @@ def test_the_reserve_is_booked_by_what_runs_and_one_task_goes_on_however_full_it
     figures = Figures(running=0)
     judge = admission(figures, state_bytes_max=1000, reserve_bytes=100_000)
     for _ in range(200):
-        judge.reported(10_000)
+        judge.record_report_size(10_000)
     state = State()
     state.held = 50_000
-    assert judge.hand_outs(state) == 5
+    assert judge.dispatch_allowance(state) == 5
     figures.running = 4
-    assert judge.hand_outs(state) == 1
+    assert judge.dispatch_allowance(state) == 1
     figures.running = 5
-    assert judge.hand_outs(state) == 0
+    assert judge.dispatch_allowance(state) == 0
     figures.running, state.held = 0, 10_000_000
-    assert judge.hand_outs(state) == 1
+    assert judge.dispatch_allowance(state) == 1
 
 
 async def test_a_full_engine_refuses_starts_and_then_finishes_what_it_has(tmp_path):

@@ -6,7 +6,7 @@ import heapq
 
 import pytest
 
-from node.coordinator.leader.ahead import IDLE_S, START_PER_SLOT, Window
+from node.coordinator.leader.scheduling.prefetch import IDLE_S, START_PER_SLOT, PrefetchWindow
 from node.coordinator.settings import Settings
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import running
@@ -15,7 +15,7 @@ TARGET = 0.05
 
 
 def worked(
-    window: Window,
+    window: PrefetchWindow,
     *,
     slots: int,
     task_s: float,
@@ -41,16 +41,16 @@ def worked(
         now = ends
         waits.append(ends - handed_at - task_s)
         if is_io:
-            window.io_ended(handed_at, len(under_way) + 1, now)
+            window.on_io_attempt_ended(handed_at, len(under_way) + 1, now)
         else:
-            window.ended(waits[-1] + lag_s, task_s, handed_at, len(under_way) + 1, now)
+            window.on_attempt_ended(waits[-1] + lag_s, task_s, handed_at, len(under_way) + 1, now)
     return now, max(waits[len(waits) // 2 :])
 
 
 @pytest.mark.parametrize("task_s", [0.0002, 0.002, 0.02, 0.2, 2.0])
 @pytest.mark.parametrize("slots", [1, 2, 16])
 def test_slots_stay_busy_and_nothing_waits_long_at_the_worker(task_s, slots):
-    window = Window(slots, TARGET)
+    window = PrefetchWindow(slots, TARGET)
     took, wait = worked(window, slots=slots, task_s=task_s, tasks=3000)
     assert took <= 1.05 * 3000 * task_s / slots + 0.1
     assert wait <= 2 * TARGET + 2 * task_s
@@ -58,44 +58,44 @@ def test_slots_stay_busy_and_nothing_waits_long_at_the_worker(task_s, slots):
 
 @pytest.mark.parametrize("task_s", [0.002, 0.01, 0.02])
 def test_a_window_does_not_grow_past_its_aim_by_the_waits_of_a_smaller_one(task_s):
-    window = Window(2, TARGET)
-    window.ended(4 * TARGET, task_s, 0.0, 16, 1.0)
+    window = PrefetchWindow(2, TARGET)
+    window.on_attempt_ended(4 * TARGET, task_s, 0.0, 16, 1.0)
     for _ in range(40):
-        window.ended(0.0, task_s, 2.0, int(window.size), 2.0)
+        window.on_attempt_ended(0.0, task_s, 2.0, int(window.size), 2.0)
     assert window.size == pytest.approx(2 * (1 + TARGET / task_s))
 
 
 def test_short_tasks_keep_their_window_when_reports_are_taken_late():
     """A busy leader sees every wait too long by its own delay; small batches would make it busier."""
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=2, task_s=0.0001, tasks=3000, lag_s=0.2)
     assert window.size >= 150
 
 
 def test_what_waits_for_io_fills_the_worker():
     """Nothing waits at the worker, so the window grows to all of its credits."""
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=512, task_s=0.1, tasks=5000)
     assert window.size >= 512
 
 
 def test_io_is_not_held_back_when_reports_are_taken_late():
     """What is long on its way there and back has not waited in a queue."""
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=512, task_s=0.5, tasks=5000, lag_s=0.2, is_io=True)
     assert window.size >= 512
 
 
 def test_io_beside_long_computations_does_not_let_these_pile_up_at_the_worker():
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=2, task_s=0.5, tasks=200)
     for _ in range(100):
-        window.io_ended(0.0, int(window.size), 60.0)
+        window.on_io_attempt_ended(0.0, int(window.size), 60.0)
     assert window.size <= 5
 
 
 def test_a_change_from_short_tasks_to_long_ones_is_noticed_with_the_first_that_waited():
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=2, task_s=0.0002, tasks=3000)
     assert window.size > 100
     worked(window, slots=2, task_s=0.5, tasks=1000)
@@ -103,7 +103,7 @@ def test_a_change_from_short_tasks_to_long_ones_is_noticed_with_the_first_that_w
 
 
 def test_with_more_slots_the_aim_grows_before_the_next_report():
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=2, task_s=0.01, tasks=100)
     before = window.aim
     window.resize(6)
@@ -111,11 +111,11 @@ def test_with_more_slots_the_aim_grows_before_the_next_report():
 
 
 def test_after_a_rest_nothing_is_known():
-    window = Window(2, TARGET)
+    window = PrefetchWindow(2, TARGET)
     worked(window, slots=2, task_s=0.0002, tasks=3000)
-    window.idle(1.0)
+    window.reset_if_idle(1.0)
     assert window.size > 2 * START_PER_SLOT
-    window.idle(2.0 + IDLE_S)
+    window.reset_if_idle(2.0 + IDLE_S)
     assert window.size == 2 * START_PER_SLOT
 
 

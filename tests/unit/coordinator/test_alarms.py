@@ -25,7 +25,7 @@ async def test_a_date_comes_in_time_though_the_leaders_clock_is_an_hour_off(tmp_
         coordinator = cluster.coordinator
         coordinator.clock.wall_offset += ahead_s
         coordinator.set_wall(lambda: EPOCH + loop.time())
-        assert coordinator.judged_wall() == EPOCH + loop.time()
+        assert coordinator.consensus_wall_time() == EPOCH + loop.time()
         await cluster.ended(await cluster.start("date"), within_s=130.0)
         assert 0.0 <= EPOCH + loop.time() - date < 0.1
 
@@ -37,7 +37,7 @@ async def test_no_date_comes_before_wall_time_is_known_and_soon_after_each_does(
     known = False
     async with cluster_of(tmp_path, {"date": DATE}, voters=1, behave=wait_until(date)) as cluster:
         cluster.coordinator.set_wall(lambda: EPOCH + loop.time() if known else float("-inf"))
-        assert cluster.coordinator.judged_wall() == cluster.coordinator.clock.wall()
+        assert cluster.coordinator.consensus_wall_time() == cluster.coordinator.clock.wall()
         id = await cluster.start("date")
         await asyncio.sleep(100.0)
         assert not cluster._has_ended(id)

@@ -6,12 +6,12 @@ import pytest
 
 from node.caller import Caller
 from node.coordinator.run import commands as c
-from node.coordinator.run.askers import askers_max
-from node.coordinator.run.operations import forked
-from node.coordinator.state.program import Program
+from node.coordinator.run.approvals.initiators import initiators_max
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Execution, encode_execution
+from node.language import codec
 from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, start, waits
-from workflow import codec
 
 ANN = Caller("token:4f1c (ann)", "default", "operator", "token")
 BOB = Caller("jwt:bob", "default", "operator", "jwt")
@@ -65,7 +65,7 @@ def test_whoever_retries_it_has_started_it_too() -> None:
 
 def test_a_fork_is_of_those_who_started_its_origin_and_of_who_forked_it() -> None:
     it = machine()
-    fork = forked(begun(it), Program(PLAN), "s0", id="y", inputs=None, results={})
+    fork = build_fork(begun(it), Program(PLAN), "s0", id="y", inputs=None, results={})
     assert isinstance(fork, Execution)
     it.do(c.Fork("y", encode_execution(fork), "s0", "default", BOB.subject, ""), by=BOB)
     assert who(it.state.executions["y"]) == ((ANN.subject, BOB.subject), False)
@@ -84,9 +84,9 @@ def test_what_a_step_starts_is_of_those_who_started_its_execution() -> None:
 def test_more_askers_than_are_kept_apart_are_known_to_be_more() -> None:
     it = machine()
     begun(it)
-    for number in range(askers_max + 5):
+    for number in range(initiators_max + 5):
         it.report(it.state.executions["x"], 0, failed(retryable=False))
         record = encode_execution(it.finished.pop("x"))
         by = Caller(f"local:u{number}", "default", "operator", "local")
         it.do(c.Revive("x", record, "", "", f"k{number}"), by=by)
-    assert len(it.state.executions["x"].started_by or ()) == askers_max + 1
+    assert len(it.state.executions["x"].started_by or ()) == initiators_max + 1

@@ -6,14 +6,20 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.failures import retry_delay_s
-from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
-from node.coordinator.run.values import array_of
-from node.coordinator.state.effects import Accepted, Refused
+from node.coordinator.run.encoded_values import array_of
+from node.coordinator.run.lifecycle.idempotency_keys import (
+    key_limit_refusal,
+    remember_key,
+    response_if_repeated,
+)
+from node.coordinator.run.retries.failures import retry_delay_s
+from node.coordinator.state.effects import CommandRefused, StartAccepted
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.journal import Kind
-from node.coordinator.state.starter import Starter
 from node.coordinator.state.state import Stage
+from node.language import codec
+from node.language.messages import RetryPolicy
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
@@ -28,8 +34,6 @@ from tests.unit.coordinator.plans import (
     start,
     waits,
 )
-from workflow import codec
-from workflow.messages import RetryPolicy
 
 
 def lost(m, x, segment=0, *, at_fault=False, path=()):
@@ -93,7 +97,7 @@ def test_a_failed_attempt_is_recorded_before_its_retry_which_waits_for_its_backo
     fx = m.report(x, 0, failed())
     assert [(t.due, t.wall) for t in fx.timers] == [(m.now + 10.0, False)]
     assert open_attempts(x) == [(0, (), Stage.BACKOFF)]
-    assert [e.kind for e in x.journal][-1] == Kind.ATTEMPT_FAILED
+    assert [e.kind for e in x.journal][-1] == EntryKind.ATTEMPT_FAILED
     m.do(c.TimerFired("x", 0, (), 2), after=9.9)
     assert open_attempts(x) == [(0, (), Stage.BACKOFF)], "never early"
     fx = m.do(c.TimerFired("x", 0, (), 2), after=0.1)
@@ -292,7 +296,7 @@ def test_writes_above_the_window_wait_for_a_grant():
     assert open_attempts(y) == [(0, (), Stage.QUEUED)]
     m.do(c.Completed("y", 0, (), 1, done(plan, 0)))
     assert y.status == "", "what was not granted cannot have run"
-    fx = m.do(c.Grant([("y", 0, (), 1)]))
+    fx = m.do(c.GrantWrites([("y", 0, (), 1)]))
     assert [r.execution.id for r in fx.ready] == ["y"]
     m.report(y, 0, done(plan, 0))
     assert y.status == "completed"
@@ -349,8 +353,8 @@ def test_a_second_cancel_and_one_of_an_unknown_execution_change_nothing():
     m.do(c.Cancel("x", "first"))
     fx = m.do(c.Cancel("x", "second"), c.Cancel("nope", ""))
     assert fx.answers[0] is x
-    assert isinstance(fx.answers[1], Refused)
-    assert sum(e.kind == Kind.CANCELLING for e in x.journal) == 1
+    assert isinstance(fx.answers[1], CommandRefused)
+    assert sum(e.kind == EntryKind.CANCELLING for e in x.journal) == 1
 
 
 def test_a_timer_resumes_the_same_segment_with_null():
@@ -443,7 +447,7 @@ def test_unread_signals_are_bounded():
     m.start(plan)
     m.do(c.Configure(replace(m.state.limits, signals_max=2, signal_bytes_max=10)))
     answers = m.do(*[c.Signal("x", "go", b"\x01") for _ in range(3)]).answers
-    assert [isinstance(a, Refused) for a in answers] == [False, False, True]
+    assert [isinstance(a, CommandRefused) for a in answers] == [False, False, True]
     assert answers[2].limit == "signals_max"
 
 
@@ -470,10 +474,10 @@ def test_a_repeated_key_leads_to_the_first_execution_and_other_content_is_refuse
         start(plan, "c", key="k", digest=b"2"),
         start(plan, "d", key="k", digest=b"2", tenant="t2"),
     ).answers
-    assert again == Accepted("a", x, True)
-    assert isinstance(other, Refused)
+    assert again == StartAccepted("a", x, True)
+    assert isinstance(other, CommandRefused)
     assert other.code == "idempotency_key_reused"
-    assert isinstance(tenant, Accepted)
+    assert isinstance(tenant, StartAccepted)
     assert not tenant.deduplicated
 
 
@@ -482,9 +486,11 @@ def test_a_key_leads_to_its_execution_after_that_has_ended_and_is_forgotten_afte
     m = Machine(plan)
     x = m.start(plan, "a", key="k", digest=b"1")
     m.report(x, 0, done(plan, 0))
-    assert m.do(start(plan, "b", key="k", digest=b"1"), after=86_000).answers == [Accepted("a", None, True)]
+    assert m.do(start(plan, "b", key="k", digest=b"1"), after=86_000).answers == [
+        StartAccepted("a", None, True)
+    ]
     fresh = m.do(start(plan, "c", key="k", digest=b"1"), after=401).answers[0]
-    assert isinstance(fresh, Accepted)
+    assert isinstance(fresh, StartAccepted)
     assert not fresh.deduplicated
 
 
@@ -495,7 +501,7 @@ def test_keys_are_bounded_per_tenant_and_refused_not_evicted():
     answers = m.do(
         start(plan, "a", key="1"), start(plan, "b", key="2"), start(plan, "c", key="3", tenant="t")
     ).answers
-    assert [isinstance(a, Refused) for a in answers] == [False, True, False]
+    assert [isinstance(a, CommandRefused) for a in answers] == [False, True, False]
     assert answers[1].limit == "dedupe_keys_max"
 
 
@@ -506,13 +512,13 @@ def test_keys_of_what_was_sent_have_room_of_their_own_where_the_oldest_is_forgot
     limits = replace(m.state.limits.schedules, sent_known_max=2)
     m.do(c.Configure(replace(m.state.limits, dedupe_keys_max=1, schedules=limits)))
 
-    hook = Starter("schedules", "hook", 0.0, 0.0, "", 1, "queue")
+    hook = TriggerOrigin("schedules", "hook", 0.0, 0.0, "", 1, "queue")
 
     def is_known(number, starter=hook):
         command = replace(start(plan, f"{number}", key=f"{number}", digest=b"sent"), starter=starter)
-        if repeated(m.state, command) is not None:
+        if response_if_repeated(m.state, command) is not None:
             return True
-        assert no_room_for_key(m.state, command) is None
+        assert key_limit_refusal(m.state, command) is None
         remember_key(m.state, command)
         check_invariants(m.state)
         return False
@@ -525,7 +531,7 @@ def test_keys_of_what_was_sent_have_room_of_their_own_where_the_oldest_is_forgot
 def test_a_start_of_an_unknown_definition_is_refused():
     m = Machine()
     answer = m.do(start(chain(1))).answers[0]
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, CommandRefused)
     assert answer.code == "definition_unknown"
 
 

@@ -11,11 +11,11 @@ from node.caller import Caller
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
 from node.coordinator.settings import Settings
-from node.coordinator.state.audit_chain import START, AuditRow, digest, link
-from node.coordinator.state.audit_records import Reported, record_of
-from node.coordinator.state.commands import Own
-from node.coordinator.state.store.audit import AuditRange, Place
-from node.coordinator.state.store.history_copy import HistoryCopier, PageRequest, answer_page
+from node.coordinator.state.audit.audit_chain import START, AuditRow, digest, link
+from node.coordinator.state.audit.audit_records import ReportedCall, record_of
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.store.audit import AuditRange, ChainPosition
+from node.coordinator.state.store.history_copy import HistoryCopier, HistoryPageRequest, serve_page
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
@@ -36,7 +36,7 @@ def told(rows: list[AuditRow]) -> list[tuple[str, str, str, str]]:
 
 def test_it_is_decided_for_each_command_what_the_audit_log_says_of_it():
     for kind in schema().commands:
-        assert "told" in vars(kind) or issubclass(kind, Own), f"{kind.__name__} says nothing"
+        assert "told" in vars(kind) or issubclass(kind, InternalCommand), f"{kind.__name__} says nothing"
 
 
 def test_a_command_of_a_caller_leaves_a_record_in_its_own_entry():
@@ -53,7 +53,7 @@ def test_a_command_of_a_caller_leaves_a_record_in_its_own_entry():
 def test_the_clusters_own_work_leaves_none():
     machine = Machine(PLAN)
     assert machine.do(start(PLAN, "x")).audited == []
-    assert machine.do(c.Grant([]), by=ANN).audited == []
+    assert machine.do(c.GrantWrites([]), by=ANN).audited == []
     assert machine.state.audit.number == 0
 
 
@@ -74,8 +74,8 @@ def test_what_belongs_to_the_cluster_is_not_told_to_a_tenant():
 def test_refusals_of_a_node_leave_a_record_each():
     mallory = Caller("anonymous", "", "", "none", "10.9.9.9", "r\n2")
     refusals = [
-        Reported(ANN, "deleteWorkflow", "w", "forbidden"),
-        Reported(mallory, "x", "", "unauthenticated", 9000),
+        ReportedCall(ANN, "deleteWorkflow", "w", "forbidden"),
+        ReportedCall(mallory, "x", "", "unauthenticated", 9000),
     ]
     fx = Machine().do(c.ReportCalls("n2", refusals), by=Caller("node:n2", "", "", "node"))
     records = [record_of(row.record) for row in fx.audited]
@@ -97,7 +97,7 @@ def test_no_value_reason_or_secret_reaches_a_record():
         c.Pause("x", "ann", text, text),
         c.Cancel("x", text),
         c.SetNamedClient("sink", marker),
-        c.PutSealed("acme", "secret", "password", marker),
+        c.PutVaultRow("acme", "secret", "password", marker),
         c.PauseQueue("gpu", True, text, text),
     ):
         found = machine.do(command, by=ANN).audited
@@ -141,7 +141,7 @@ class Node:
         return await self.stores.read_history(lambda reader: reader.audit_range(after, 1 << 60, 1 << 20))
 
     async def answer(self, request: bytes) -> bytes:
-        return await answer_page(request, self.stores, self.settings)
+        return await serve_page(request, self.stores, self.settings)
 
 
 def numbers(found: AuditRange) -> list[int]:
@@ -156,7 +156,7 @@ async def test_records_are_on_disk_after_a_flush_and_the_head_is_in_the_state(tm
     again = Stores(tmp_path, Settings())
     state, _, _ = again.load()
     assert image(state) == image(node.machine.state)
-    assert again.is_whole
+    assert again.is_complete
     await again.close()
 
 
@@ -178,7 +178,7 @@ async def test_retention_goes_by_age_too_also_when_nothing_new_comes(tmp_path):
     node.machine.do(after=1000.0)
     await node.start(0)
     found = await node.range()
-    assert (numbers(found), found.start) == ([], Place(2, node.machine.state.audit.hash))
+    assert (numbers(found), found.start) == ([], ChainPosition(2, node.machine.state.audit.hash))
     await node.stores.close()
 
 
@@ -189,7 +189,7 @@ async def test_a_snapshot_leaves_a_gap_in_the_log_that_is_copied_from_another_no
     with opened(tmp_path) as stores:
         stores.install(index, chunks)
         assert stores.audit_gap is not None
-        assert not stores.is_whole
+        assert not stores.is_complete
     with opened(tmp_path) as stores:
         assert stores.audit_gap is not None, "a restart does not forget it"
         copier = HistoryCopier(stores, node.answer, node.settings, now=lambda: node.machine.now)
@@ -228,7 +228,7 @@ async def test_a_wrong_past_is_not_taken_from_another_node(tmp_path, what):
     elif what == "dropped":
         del rows[2]
     elif what == "other beginning":
-        found = AuditRange(Place(0, b"1" * 32), found.rows)
+        found = AuditRange(ChainPosition(0, b"1" * 32), found.rows)
     else:  # a chain that fits itself
         hash = START
         for position, row in enumerate(rows):
@@ -251,8 +251,8 @@ async def test_a_node_with_a_gap_gives_no_records_to_others(tmp_path):
     with opened(tmp_path) as stores:
         stores.install(index, chunks)
         with pytest.raises(Unavailable, check=transcribed()):
-            await answer_page(
-                msgspec.msgpack.encode(PageRequest(0, 0.0, 0, audit=(0, 9))), stores, node.settings
+            await serve_page(
+                msgspec.msgpack.encode(HistoryPageRequest(0, 0.0, 0, audit=(0, 9))), stores, node.settings
             )
     await node.stores.close()
 

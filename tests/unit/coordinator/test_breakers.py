@@ -11,41 +11,41 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.coordinator.compiler import language_compiler
-from node.coordinator.definitions import Compiled
-from node.coordinator.engine import TRIAL_TAG, WHOLE_TRIAL
-from node.coordinator.operations import Pause, Resume, Terminate
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG
+from node.coordinator.operations import PauseOperation, ResumeOperation, TerminateOperation
 from node.coordinator.settings import Settings
-from node.coordinator.state.breakers import (
+from node.coordinator.state.executions.breakpoints import Breakpoint
+from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
+from node.coordinator.state.flow_control.breakers import (
     ANSWERED,
     CLOSED,
     FAILED,
     HALF_OPEN,
-    NOTHING,
+    NOT_CALLED,
     OPEN,
     Breaker,
     BreakerName,
     BreakerRules,
-    Window,
-    Windows,
+    CallWindow,
+    CallWindows,
+    classify_outcome,
     destinations,
-    forced,
-    moved,
-    told,
+    row_after_override,
+    row_after_transition,
 )
-from node.coordinator.state.breakpoints import Breakpoint
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import BREAKPOINTS_LEVEL
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
 from node.errors import NotFound
-from node.features.breakpoints.state import AddBreakpoint
-from node.features.queues.questions import ForceBreaker, ListBreakers
+from node.features.debugging.breakpoints.state import AddBreakpoint
+from node.features.queues.queries import ForceBreakerState, ListBreakers
+from node.language.messages import BREAKPOINT, SegmentResult, StepError, Wait
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, done, make_plan, retrying
 from tests.unit.coordinator.rig import MemoryLog, running
 from tests.waiting import until
-from workflow.messages import BREAKPOINT, SegmentResult, StepError, Wait
 
 RULES = BreakerRules(
     window_s=10.0,
@@ -77,7 +77,7 @@ class Compiler:
     """Every payload is the plan, with the text of its steps."""
 
     def __call__(self, raw, packages):
-        return Compiled(WRITE.hash, PAYLOAD, WRITE, msgspec.msgpack.encode(WRITE), "w")
+        return CompiledDefinition(WRITE.hash, PAYLOAD, WRITE, msgspec.msgpack.encode(WRITE), "w")
 
 
 class Sink:
@@ -114,19 +114,19 @@ def compiler(monkeypatch):
 
 
 def test_a_window_opens_at_its_share_of_failures_and_not_before_it_has_enough_calls():
-    window = Window(10.0)
+    window = CallWindow(10.0)
     for _ in range(3):
         window.add(100.0, failed=True, slow=False)
-    assert window.verdict(100.0, RULES) == ""
+    assert window.reason_to_open(100.0, RULES) == ""
     for _ in range(4):
         window.add(101.0, failed=False, slow=False)
-    assert window.verdict(101.0, RULES) == ""
+    assert window.reason_to_open(101.0, RULES) == ""
     window.add(102.0, failed=True, slow=False)
-    assert window.verdict(102.0, RULES) == transcribed("4", "8", "10 s")
+    assert window.reason_to_open(102.0, RULES) == transcribed("4", "8", "10 s")
 
 
 def test_a_window_forgets_what_is_older_than_itself():
-    window = Window(10.0)
+    window = CallWindow(10.0)
     for _ in range(9):
         window.add(100.0, failed=True, slow=False)
     assert window.counts(108.9) == (9, 9, 0)
@@ -137,17 +137,17 @@ def test_a_window_forgets_what_is_older_than_itself():
 
 
 def test_slow_calls_open_it_too():
-    window = Window(10.0)
+    window = CallWindow(10.0)
     for _ in range(5):
         window.add(1.0, failed=False, slow=True)
-    assert window.verdict(1.0, RULES) == transcribed("5", "2 s", "10 s")
+    assert window.reason_to_open(1.0, RULES) == transcribed("5", "2 s", "10 s")
 
 
 def test_the_windows_that_are_used_least_are_forgotten():
-    windows = Windows(10.0, 2)
+    windows = CallWindows(10.0, 2)
     names = [BreakerName("t", "http", str(number)) for number in range(3)]
     for name in (names[0], names[1], names[0], names[2]):
-        windows.of(name).add(1.0, failed=True, slow=False)
+        windows.get_or_create(name).add(1.0, failed=True, slow=False)
     assert [name for name, _ in windows.items()] == [names[0], names[2]]
 
 
@@ -155,26 +155,26 @@ def test_the_windows_that_are_used_least_are_forgotten():
 
 
 def test_a_breaker_opens_is_probed_and_closes():
-    row = moved(None, NAME, OPEN, 5.0, 10.0, "why")
+    row = row_after_transition(None, NAME, OPEN, 5.0, 10.0, "why")
     assert (row.state, row.since, row.until, row.open_s, row.reason) == ("open", 5.0, 15.0, 10.0, "why")
-    half = moved(row, NAME, HALF_OPEN, 15.0, 30.0, "")
+    half = row_after_transition(row, NAME, HALF_OPEN, 15.0, 30.0, "")
     assert (half.state, half.until, half.open_s, half.reason) == ("half_open", 45.0, 10.0, "why")
-    again = moved(half, NAME, OPEN, 16.0, 20.0, "the probe failed")
+    again = row_after_transition(half, NAME, OPEN, 16.0, 20.0, "the probe failed")
     assert (again.state, again.until, again.open_s) == ("open", 36.0, 20.0)
-    assert moved(again, NAME, CLOSED, 40.0, 0.0, "") is None
+    assert row_after_transition(again, NAME, CLOSED, 40.0, 0.0, "") is None
 
 
 def test_an_operators_word_holds_until_it_is_taken_back():
-    row = forced(None, NAME, OPEN, 5.0, "ann", "repair")
+    row = row_after_override(None, NAME, OPEN, 5.0, "ann", "repair")
     assert (row.state, row.forced, row.until, row.by) == ("open", True, 0.0, "ann")
-    probed = forced(row, NAME, "auto", 9.0, "bob", "")
+    probed = row_after_override(row, NAME, "auto", 9.0, "bob", "")
     assert (probed.state, probed.forced, probed.until) == ("open", False, 9.0)
-    closed = forced(row, NAME, CLOSED, 6.0, "ann", "")
+    closed = row_after_override(row, NAME, CLOSED, 6.0, "ann", "")
     assert (closed.state, closed.forced) == ("closed", True)
-    assert forced(closed, NAME, "auto", 7.0, "", "") is None
-    assert forced(None, NAME, "auto", 7.0, "", "") is None
-    plain = moved(None, NAME, OPEN, 5.0, 10.0, "")
-    assert forced(plain, NAME, "auto", 7.0, "", "") is plain
+    assert row_after_override(closed, NAME, "auto", 7.0, "", "") is None
+    assert row_after_override(None, NAME, "auto", 7.0, "", "") is None
+    plain = row_after_transition(None, NAME, OPEN, 5.0, 10.0, "")
+    assert row_after_override(plain, NAME, "auto", 7.0, "", "") is plain
 
 
 # ---- what a call tells -----------------------------------------------------------------------------------------
@@ -189,10 +189,10 @@ def test_an_operators_word_holds_until_it_is_taken_back():
         (StepError("http_status", "answered 404", "s", False), ANSWERED),
         (StepError("http_bad_json", "not JSON", "s"), ANSWERED),
         (StepError("timeout", "too long", "s"), FAILED),
-        (StepError("timeout", "too long", "another step of the segment"), NOTHING),
-        (StepError("url_refused", "inside", "s", False), NOTHING),
-        (StepError("http_not_allowed", "", "s", False), NOTHING),
-        (StepError("cancelled", "", None), NOTHING),
+        (StepError("timeout", "too long", "another step of the segment"), NOT_CALLED),
+        (StepError("url_refused", "inside", "s", False), NOT_CALLED),
+        (StepError("http_not_allowed", "", "s", False), NOT_CALLED),
+        (StepError("cancelled", "", None), NOT_CALLED),
         (StepError("error", "error executing node s: HTTP request returned error status: 500", "s"), FAILED),
         (
             StepError("error", "error executing node s: HTTP request returned error status: 404", "s", False),
@@ -203,21 +203,21 @@ def test_an_operators_word_holds_until_it_is_taken_back():
     ],
 )
 def test_what_an_error_says_about_its_destination(error, what):
-    assert told("http", error, "s") == what
+    assert classify_outcome("http", error, "s") == what
 
 
 @pytest.mark.parametrize("code", ["connection_failed", "unavailable", "rate_limited"])
 def test_a_step_of_a_package_says_by_its_code_that_its_destination_is_down(code):
-    assert told("db.query", StepError(code, "", "s"), "s", of_package=True) == FAILED
-    assert told("db.query", StepError(code, "", "s", False), "s", of_package=True) == NOTHING
-    assert told("db.query", StepError("refused", "", "s"), "s", of_package=True) == NOTHING
-    assert told("mine", StepError(code, "", "s"), "s") == NOTHING
+    assert classify_outcome("db.query", StepError(code, "", "s"), "s", of_package=True) == FAILED
+    assert classify_outcome("db.query", StepError(code, "", "s", False), "s", of_package=True) == NOT_CALLED
+    assert classify_outcome("db.query", StepError("refused", "", "s"), "s", of_package=True) == NOT_CALLED
+    assert classify_outcome("mine", StepError(code, "", "s"), "s") == NOT_CALLED
 
 
 def test_of_other_steps_only_timeouts_count():
-    assert told("mine", StepError("bug", "", "s"), "s") == NOTHING
-    assert told("mine", StepError("timeout", "", "s"), "s") == FAILED
-    assert told("mine", None, "s") == ANSWERED
+    assert classify_outcome("mine", StepError("bug", "", "s"), "s") == NOT_CALLED
+    assert classify_outcome("mine", StepError("timeout", "", "s"), "s") == FAILED
+    assert classify_outcome("mine", None, "s") == ANSWERED
 
 
 @pytest.mark.parametrize(
@@ -280,7 +280,7 @@ async def test_a_failing_sink_opens_the_breaker_and_what_follows_is_held_without
         assert (steps[0].status, steps[0].waits_for) == ("waiting", "breaker")
         events = [event.type for event in await rig.engine.history(late.id)]
         assert "step_held_by_breaker" in events
-        (view,) = await engine_of(rig.engine).ask(ListBreakers())
+        (view,) = await engine_of(rig.engine).call_leader(ListBreakers())
         assert (view.state, view.destination, view.step_type) == ("open", "api.example:443", "http")
         assert re.sub(r"\b\d+ (?!s\b)", "<n> ", view.reason) == transcribed("30 s")
         assert view.parked >= 1
@@ -327,7 +327,7 @@ async def test_a_step_that_stops_at_a_breakpoint_is_no_probe(tmp_path):
 
 
 def trial(rig):
-    return msgspec.structs.replace(rig.request(), tags={TRIAL_TAG: WHOLE_TRIAL})
+    return msgspec.structs.replace(rig.request(), tags={TEST_RUN_TAG: FULL_TEST_RUN})
 
 
 async def test_trials_that_fail_open_no_breaker(tmp_path):
@@ -336,7 +336,7 @@ async def test_trials_that_fail_open_no_breaker(tmp_path):
         await rig.engine.start([trial(rig) for _ in range(6)])
         await until(lambda: sink.calls >= 6)
         await settle()
-        assert await engine_of(rig.engine).ask(ListBreakers()) == []
+        assert await engine_of(rig.engine).call_leader(ListBreakers()) == []
 
 
 async def test_a_trial_is_held_by_an_open_breaker_and_its_success_does_not_close_it(tmp_path):
@@ -344,12 +344,12 @@ async def test_a_trial_is_held_by_an_open_breaker_and_its_success_does_not_close
     settings = Settings(breaker_calls_min=4, breaker_open_s=60.0, breaker_probe_s=600.0)
     async with service(tmp_path, sink, settings=settings) as rig:
         for id in await opened(rig, sink):
-            await rig.engine.operate(id, Terminate())
+            await rig.engine.operate(id, TerminateOperation())
         sink.down, breakers = False, rig.engine.replica.state.breakers
         (tried,) = await rig.engine.start([trial(rig)])
         await until(lambda: breakers.parked)
         rig.engine.cluster_clock.not_before(rig.engine.cluster_clock.now() + 61)
-        rig.engine.leader.guard.lead()
+        rig.engine.leader.breakers.load_from_state()
         assert (await rig.engine.get(tried.id, wait_s=10)).status == "completed"
         await settle()
         assert [row.state for row in breakers.rows.values()] == [HALF_OPEN]
@@ -375,10 +375,12 @@ async def test_a_breaker_and_what_it_holds_survive_a_restart(tmp_path):
         (id,) = rows
         assert state.breakers.count(id) >= 1
         assert sink.calls == calls
-        (view,) = await engine_of(rig.engine).ask(ForceBreaker(id, "closed", by="ann", reason="it is back"))
+        (view,) = await engine_of(rig.engine).call_leader(
+            ForceBreakerState(id, "closed", by="ann", reason="it is back")
+        )
         assert (view.state, view.forced, view.by) == ("closed", True, "ann")
         assert (await rig.engine.get(late.id, wait_s=5)).status == "completed"
-        assert await engine_of(rig.engine).ask(ForceBreaker(id, "auto")) == []
+        assert await engine_of(rig.engine).call_leader(ForceBreakerState(id, "auto")) == []
 
 
 async def test_a_breaker_that_is_forced_open_stays_and_why_says_by_whom(tmp_path):
@@ -386,11 +388,11 @@ async def test_a_breaker_that_is_forced_open_stays_and_why_says_by_whom(tmp_path
     sink.down = False
     async with service(tmp_path, sink, level=2) as rig:
         await rig.run()
-        (view,) = await engine_of(rig.engine).ask(ListBreakers())
+        (view,) = await engine_of(rig.engine).call_leader(ListBreakers())
         assert (view.state, view.calls, view.failures) == ("closed", 1, 0)
         with acting_as(ANN):
-            (forced,) = await engine_of(rig.engine).ask(
-                ForceBreaker(view.id, "open", by="bob", reason="repair")
+            (forced,) = await engine_of(rig.engine).call_leader(
+                ForceBreakerState(view.id, "open", by="bob", reason="repair")
             )
         assert (forced.by, forced.claimed_by) == ("local:ann", "bob")
         (held,) = await rig.engine.start([rig.request()])
@@ -400,10 +402,10 @@ async def test_a_breaker_that_is_forced_open_stays_and_why_says_by_whom(tmp_path
         assert reason.to_change == transcribed(view.id)
         await asyncio.sleep(0.3)
         assert sink.calls == 1
-        await engine_of(rig.engine).ask(ForceBreaker(view.id, "auto"))
+        await engine_of(rig.engine).call_leader(ForceBreakerState(view.id, "auto"))
         assert (await rig.engine.get(held.id, wait_s=5)).status == "completed"
         with pytest.raises(NotFound, check=transcribed("00")):
-            await engine_of(rig.engine).ask(ForceBreaker("00", "open"))
+            await engine_of(rig.engine).call_leader(ForceBreakerState("00", "open"))
 
 
 async def test_what_is_held_can_be_ended_and_paused(tmp_path):
@@ -413,18 +415,18 @@ async def test_what_is_held_can_be_ended_and_paused(tmp_path):
         views = await rig.engine.start([rig.request() for _ in range(3)])
         await settle()
         state = rig.engine.replica.state
-        await rig.engine.operate(views[0].id, Terminate())
+        await rig.engine.operate(views[0].id, TerminateOperation())
         await rig.engine.cancel(views[1].id)
-        await rig.engine.operate(views[2].id, Pause())
+        await rig.engine.operate(views[2].id, PauseOperation())
         check_invariants(state)
         assert (await rig.engine.get(views[1].id)).status == "cancelled"
         sink.down = False
         (id,) = state.breakers.rows
-        await engine_of(rig.engine).ask(ForceBreaker(id, "closed"))
+        await engine_of(rig.engine).call_leader(ForceBreakerState(id, "closed"))
         await until(lambda: not state.breakers.parked)
         check_invariants(state)
         assert (await rig.engine.get(views[2].id)).status == "paused"
-        await rig.engine.operate(views[2].id, Resume())
+        await rig.engine.operate(views[2].id, ResumeOperation())
         assert (await rig.engine.get(views[2].id, wait_s=5)).status == "completed"
 
 
@@ -450,7 +452,7 @@ async def test_a_breaker_that_nobody_asks_any_more_closes(tmp_path):
     sink = Sink()
     async with service(tmp_path, sink) as rig:
         for id in await opened(rig, sink):
-            await rig.engine.operate(id, Terminate())
+            await rig.engine.operate(id, TerminateOperation())
         state = rig.engine.replica.state
         assert state.breakers.parked == {}
         entries = len(rig.log.entries)

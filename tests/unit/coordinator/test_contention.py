@@ -10,19 +10,19 @@ from contextlib import suppress
 
 import pytest
 
-from node.coordinator.leader import room, scheduler
-from node.coordinator.leader.proposals import Receipt
-from node.coordinator.leader.takeover import TakeOver
+from node.coordinator.leader.proposer import CommitReceipt
+from node.coordinator.leader.scheduling import resource_allocator, scheduler
+from node.coordinator.leader.workers.takeover import TakeOver
 from node.coordinator.run import commands as c
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.limits import Limits
 from node.errors import ThaiyyalError
-from node.worker.messages import Lost, TaskOutcome
+from node.language.messages import Fairness, StepPolicy
+from node.language.policies.resources import GIB
+from node.worker.messages import AttemptLoss, TaskOutcome
 from tests.unit.coordinator.test_room import NODE
 from tests.unit.coordinator.test_shares import shares
 from tests.unit.coordinator.timed import Node, Step, play, size
-from workflow.messages import Fairness, StepPolicy
-from workflow.resources import GIB
 
 
 @pytest.mark.parametrize("kept", ["node", "quota"])
@@ -139,8 +139,8 @@ class Crashing(Node):
         if self._cluster.names[self._ends[key][1].task.plan_hash] != "crashes":
             return super()._end(key, is_stopped)
         del self._ends[key]
-        lost = TaskOutcome(*key, None, Lost("runner_died", "it was killed", True, True))
-        return self._cluster.leader.reporting.outcomes(self.id, [lost])
+        lost = TaskOutcome(*key, None, AttemptLoss("runner_died", "it was killed", True, True))
+        return self._cluster.leader.reports.handle_outcomes(self.id, [lost])
 
 
 def add_crashing(cluster):
@@ -205,13 +205,15 @@ def test_old_steps_get_some_of_a_quota_that_urgent_ones_of_the_other_sort_fill(t
 
 
 def test_the_work_of_a_turn_does_not_grow_with_lanes_times_hand_outs(tmp_path, monkeypatch):
-    ranked, most, rank = Counter(), scheduler.SIZED_AT_ONCE, room.Lane.rank
+    ranked, most, rank = Counter(), scheduler.SIZED_AT_ONCE, resource_allocator.Lane.rank
 
     async def scene(cluster):
         for name in steps:
             await cluster.start(name)
         waits = cluster.leader.scheduler
-        monkeypatch.setattr(room.Lane, "rank", lambda *given: ranked.update(["all"]) or rank(*given))
+        monkeypatch.setattr(
+            resource_allocator.Lane, "rank", lambda *given: ranked.update(["all"]) or rank(*given)
+        )
         cluster.add("a", size(300, 300))
         await asyncio.sleep(0)
         assert waits.running == most
@@ -229,13 +231,13 @@ def check(waits):
     for worker in waits.workers.values():
         has = {**worker.running, **{key: asked.ready for key, asked in worker.reserved.items()}}
         assert set(worker.holding) == {key for key, ready in has.items() if ready.program.resources[0]}
-        assert min(worker.room_left.values()) >= 0
+        assert min(worker.free_resources.values()) >= 0
         out |= has
-    assert set(waits.bounds.claims) <= set(out)
+    assert set(waits.quotas.claims) <= set(out)
     for key, ready in out.items():
-        most = waits.bounds.most.get(ready.execution.tenant)
+        most = waits.quotas.most.get(ready.execution.tenant)
         if most is not None and (ready.program.resources[0] or most.millicpu < float("inf")):
-            assert key in waits.bounds.claims
+            assert key in waits.quotas.claims
     assert set(waits.charged) <= set(out)
 
 
@@ -298,7 +300,7 @@ def test_whatever_happens_nothing_leaks_and_nothing_waits_that_could_go(tmp_path
             await asyncio.sleep(10 * bool(leader.state.executions))
         check(waits)
         check_invariants(leader.state)
-        assert (len(waits), waits.running, waits.bounds.claims) == (0, 0, {})
+        assert (len(waits), waits.running, waits.quotas.claims) == (0, 0, {})
 
     play(tmp_path, steps, scene, aging_s=10.0, limits=Limits(write_window=rng.choice([1, 64])))
 
@@ -352,15 +354,15 @@ def test_a_new_leader_gives_none_of_a_quota_before_it_knows_what_the_tenant_has(
         node = leader.scheduler.workers["a"].sink
         leader.forget("a")
         leader.begin_takeover = lambda: TakeOver(["a"])
-        leader.lead(leader.proposing._log)
+        leader.lead(leader.proposer._log)
         cluster.add("b", NODE)
         await cluster.start("step", 2, "shop")
         await cluster.start("step", 1, "other")
         await asyncio.sleep(1)
         leader.attach("a", node, capacity=0)
         leader.adopt("a", running, [])
-        leader.takeover.reported("a", continuous=True)
-        leader.decide_takeover(Receipt(lambda: None))
+        leader.takeover.record_report("a", continuous=True)
+        leader.decide_takeover(CommitReceipt(lambda: None))
         await asyncio.sleep(30)
 
     cluster = play(tmp_path, {"step": Step(10, size(1, 1))}, scene)
@@ -378,14 +380,16 @@ def test_steps_with_resources_open_no_breaker_by_taking_long(tmp_path):
 
 
 def test_a_hand_out_does_not_rank_all_tenants_with_quotas_anew(tmp_path, monkeypatch):
-    ranked, rank = Counter(), room.Lane.rank
+    ranked, rank = Counter(), resource_allocator.Lane.rank
 
     async def scene(cluster):
         for number in range(100):
             await cluster.quota(f"t{number}", millicpu_max=2000)
         for number in range(100):
             await cluster.start("step", 3, f"t{number}")
-        monkeypatch.setattr(room.Lane, "rank", lambda *given: ranked.update(["all"]) or rank(*given))
+        monkeypatch.setattr(
+            resource_allocator.Lane, "rank", lambda *given: ranked.update(["all"]) or rank(*given)
+        )
         cluster.add("a", slots=200)
         await asyncio.sleep(1)
         assert cluster.leader.scheduler.running == 200

@@ -5,26 +5,26 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.state.deadletters import (
-    ERRORS_KEPT,
+from node.coordinator.state.effects import CommandRefused, ReadyAttempt, TimerKey
+from node.coordinator.state.executions.deadletters import (
+    RECENT_ERRORS_MAX,
     DeadLetterLimits,
     fingerprint_of,
     letter_id,
     number_of,
 )
-from node.coordinator.state.effects import Ready, Refused, TimerKey
-from node.coordinator.state.journal import expand
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
-from node.features.dead_letters.questions import LetterFilter
+from node.features.dead_letters.queries import DeadLetterFilter
 from node.features.dead_letters.views import matches
-from node.values.error_texts import normal_text
+from node.language import codec
+from node.language.messages import RetryPolicy, StepPolicy
+from node.values.error_texts import normalize_error_text
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, spawns, waits
-from workflow import codec
-from workflow.messages import RetryPolicy, StepPolicy
 
 
 def policy(attempts: int = 1, on: str = "dead_letter", **more: object) -> StepPolicy:
@@ -112,7 +112,7 @@ def test_only_the_last_errors_are_kept():
             machine.do(c.TimerFired(x.id, 1, (), attempt.number), after=1000.0)
     (letter,) = letters(machine)
     assert [error.attempt for error in letter.errors] == [5, 6, 7, 8, 9]
-    assert len(letter.errors) == ERRORS_KEPT
+    assert len(letter.errors) == RECENT_ERRORS_MAX
     assert max(len(error.message) for error in letter.errors) == 1000
     assert len(letter.error.message) > 5000
 
@@ -130,7 +130,7 @@ def test_a_redrive_is_a_new_generation_of_the_key_with_attempts_counted_anew():
     plan = two_steps(attempts=2)
     machine, x, letter = dead(plan)
     before = machine.attempt(x, 1).number
-    fx = machine.do(c.RedriveLetters([letter.number]))
+    fx = machine.do(c.RedriveDeadLettersCommand([letter.number]))
     assert fx.answers == [[letter.number]]
     assert letters(machine) == []
     (ready,) = fx.ready
@@ -147,7 +147,7 @@ def test_a_redrive_is_a_new_generation_of_the_key_with_attempts_counted_anew():
     assert second.number > letter.number
     assert second.generation == 1
     assert [error.message for error in second.errors] == ["again", "and again"]
-    machine.do(c.RedriveLetters([second.number]))
+    machine.do(c.RedriveDeadLettersCommand([second.number]))
     machine.report(x, 1, done(plan, 1))
     assert x.status == "completed"
     assert "dead_letter_redriven" in kinds(x, plan)
@@ -160,7 +160,7 @@ def test_a_late_report_of_a_round_is_dropped_when_its_loop_was_redriven():
     machine.report(x, 0, spawns(plan, 0, [b"\x0a"]))
     before = machine.attempt(x, 1, (0,)).number
     machine.report(x, 1, failed("s1"), path=(0,))
-    machine.do(c.RedriveLetters([letters(machine)[0].number]))
+    machine.do(c.RedriveDeadLettersCommand([letters(machine)[0].number]))
     machine.report(x, 0, spawns(plan, 0, [b"\x0a"]))
     assert machine.do(c.Completed(x.id, 1, (0,), before, failed("s1"))).dropped == 1
 
@@ -178,7 +178,7 @@ def test_a_redrive_has_all_attempts_again_after_all_were_used_up():
         machine.report(x, 1, failed("s1"))
         (letter,) = letters(machine)
         assert (letter.generation, letter.attempts) == (generation, 2)
-        machine.do(c.RedriveLetters([letter.number]))
+        machine.do(c.RedriveDeadLettersCommand([letter.number]))
 
 
 def test_a_failure_that_an_error_port_takes_makes_no_letter():
@@ -195,18 +195,18 @@ def test_a_failure_that_an_error_port_takes_makes_no_letter():
 
 def test_a_letter_is_redriven_once_however_often_it_is_asked_for():
     machine, _, letter = dead()
-    machine.do(c.RedriveLetters([letter.number]))
-    (answer,) = machine.do(c.RedriveLetters([letter.number])).answers
-    assert isinstance(answer, Refused)
+    machine.do(c.RedriveDeadLettersCommand([letter.number]))
+    (answer,) = machine.do(c.RedriveDeadLettersCommand([letter.number])).answers
+    assert isinstance(answer, CommandRefused)
     assert answer.code == "not_found"
-    assert machine.do(c.RedriveLetters([letter.number, 77])).answers == [[]]
+    assert machine.do(c.RedriveDeadLettersCommand([letter.number, 77])).answers == [[]]
     assert machine.state.deadletters.totals.redriven == 1
 
 
 def test_an_edited_input_goes_to_the_step_alone_and_stays_for_later_attempts():
     plan = two_steps(attempts=2)
     machine, x, letter = dead(plan)
-    fx = machine.do(c.RedriveLetters([letter.number], b"\x09"))
+    fx = machine.do(c.RedriveDeadLettersCommand([letter.number], b"\x09"))
     assert task_for(fx.ready[0], None).inputs == {0: b"\x09"}
     assert x.outputs[0] == b"\x07"
     machine.report(x, 1, failed("s1"))
@@ -241,7 +241,7 @@ def in_a_loop():
 def test_an_edited_item_goes_to_the_body_of_its_round():
     plan, machine, x, letter = in_a_loop()
     assert letter.path == (1,)
-    fx = machine.do(c.RedriveLetters([letter.number], codec.encode("new")))
+    fx = machine.do(c.RedriveDeadLettersCommand([letter.number], codec.encode("new")))
     task = task_for(fx.ready[0], None)
     assert codec.decode(task.item) == {"item": "new", "index": 1.0, "outer": None}
     assert task.idempotency_key == "x:s1:1:r1"
@@ -256,7 +256,7 @@ def test_an_item_that_is_no_value_is_not_edited():
     m.report(x, 0, spawns(plan, 0, [b"\xc1"]))
     m.report(x, 1, failed("s1"), path=(0,))
     (number,) = m.state.deadletters.letters
-    assert m.do(c.RedriveLetters([number], b"\x01")).answers[0].code == "conflict"
+    assert m.do(c.RedriveDeadLettersCommand([number], b"\x01")).answers[0].code == "conflict"
 
 
 def test_a_loop_waits_for_its_dead_letter():
@@ -264,7 +264,7 @@ def test_a_loop_waits_for_its_dead_letter():
     machine.report(x, 1, done(plan, 1), path=(0,))
     machine.report(x, 2, done(plan, 2), path=(0,))
     assert machine.attempt(x, 0).stage == Stage.LOOP
-    machine.do(c.PurgeLetters([letter.number]))
+    machine.do(c.PurgeDeadLettersCommand([letter.number]))
     assert x.status == "failed"
 
 
@@ -290,8 +290,8 @@ def test_an_edit_is_refused_where_the_step_would_not_get_just_that_value(segment
         machine.report(x, segment, done(plan, segment, live=[0]))
     machine.report(x, last, failed(None))
     (letter,) = letters(machine)
-    (answer,) = machine.do(c.RedriveLetters([letter.number], b"\x09")).answers
-    assert isinstance(answer, Refused)
+    (answer,) = machine.do(c.RedriveDeadLettersCommand([letter.number], b"\x09")).answers
+    assert isinstance(answer, CommandRefused)
     assert answer.code == "conflict"
     assert answer.message == transcribed()
     assert letters(machine) == [letter]
@@ -299,7 +299,7 @@ def test_an_edit_is_refused_where_the_step_would_not_get_just_that_value(segment
 
 def test_a_purge_ends_the_execution_with_the_error_that_the_step_had():
     machine, x, letter = dead()
-    assert machine.do(c.PurgeLetters([letter.number])).answers == [[letter.number]]
+    assert machine.do(c.PurgeDeadLettersCommand([letter.number])).answers == [[letter.number]]
     assert x.status == "failed"
     assert x.error is not None
     assert x.error.message == "no stock of 12 'abc'"
@@ -312,7 +312,7 @@ def test_a_value_takes_the_place_of_the_result():
     x = machine.start(plan)
     machine.report(x, 0, failed("s0"))
     (letter,) = letters(machine)
-    fx = machine.do(c.ResolveLetter(letter.number, b"\x2a"))
+    fx = machine.do(c.ResolveDeadLetterCommand(letter.number, b"\x2a"))
     assert task_for(fx.ready[0], None).inputs == {0: b"\x2a"}
     machine.report(x, 1, done(plan, 1))
     assert x.status == "completed"
@@ -326,8 +326,8 @@ def test_a_value_is_refused_where_the_ports_of_the_step_decide_what_follows():
     x = machine.start(plan)
     machine.report(x, 0, failed("s0"))
     (letter,) = letters(machine)
-    (answer,) = machine.do(c.ResolveLetter(letter.number, b"\x2a")).answers
-    assert isinstance(answer, Refused)
+    (answer,) = machine.do(c.ResolveDeadLetterCommand(letter.number, b"\x2a")).answers
+    assert isinstance(answer, CommandRefused)
     assert "ports" in answer.message
     assert letters(machine) == [letter]
 
@@ -347,7 +347,7 @@ def test_a_letter_that_is_too_old_goes_as_if_purged():
 def test_a_redrive_clears_the_timer_of_its_letter():
     machine, x, letter = dead()
     timer = next(t for t in machine.fx.timers if t.key.segment == 1)
-    fx = machine.do(c.RedriveLetters([letter.number]))
+    fx = machine.do(c.RedriveDeadLettersCommand([letter.number]))
     assert timer in fx.timers_cleared
     assert timer.key == TimerKey(x.id, 1, (), timer.key.attempt)
 
@@ -380,7 +380,8 @@ def test_pause_pauses_the_execution_and_what_becomes_ready_is_held():
 
 
 @pytest.mark.parametrize(
-    "command", [c.Resume("x", "me", "", "k"), c.RedriveLetters([1]), c.ResolveLetter(1, b"\x01")]
+    "command",
+    [c.Resume("x", "me", "", "k"), c.RedriveDeadLettersCommand([1]), c.ResolveDeadLetterCommand(1, b"\x01")],
 )
 def test_a_paused_execution_goes_on_when_it_is_resumed_or_its_step_decided_about(command):
     machine, x, _ = beside(PAUSING)
@@ -400,7 +401,7 @@ def test_who_paused_it_before_has_to_resume_it():
     machine.do(c.Pause(x.id, "me", "look first", "k"))
     machine.report(x, 0, failed("s0"))
     machine.report(x, 1, done(plan, 1))
-    machine.do(c.RedriveLetters([1]))
+    machine.do(c.RedriveDeadLettersCommand([1]))
     assert x.paused is not None
     assert machine.attempt(x, 0).stage == Stage.HELD
     machine.do(c.Resume(x.id, "me", "", "k2"))
@@ -411,7 +412,7 @@ def test_who_paused_it_before_has_to_resume_it():
 
 def test_a_purge_of_a_paused_step_ends_the_execution():
     machine, x, letter = beside(PAUSING)
-    machine.do(c.PurgeLetters([letter.number]))
+    machine.do(c.PurgeDeadLettersCommand([letter.number]))
     assert x.status == "failed"
 
 
@@ -452,7 +453,7 @@ def test_the_time_of_the_execution_stands_still_while_a_step_is_dead():
     assert TimerKey(x.id, -1, (), 0) in [timer.key for timer in fx.timers_cleared]
     machine.do(c.TimerFired(x.id, -1, (), 0), after=1000.0)
     assert not x.status
-    fx = machine.do(c.RedriveLetters([1]))
+    fx = machine.do(c.RedriveDeadLettersCommand([1]))
     assert [(t.key.segment, t.due) for t in fx.timers] == [(-1, machine.now + 30.0)]
     machine.do(c.TimerFired(x.id, -1, (), 0), after=31.0)
     machine.do(c.Lost(x.id, 0, (), machine.attempt(x, 0).number, "cancelled", "", False))
@@ -467,7 +468,7 @@ def test_a_wait_that_timed_out_waits_anew_after_a_redrive():
     machine.do(c.TimerFired(x.id, 0, (), machine.attempt(x, 0).number), after=6.0)
     (letter,) = letters(machine)
     assert letter.error.code == "timeout"
-    machine.do(c.RedriveLetters([letter.number]))
+    machine.do(c.RedriveDeadLettersCommand([letter.number]))
     machine.report(x, 0, waits(plan, 0, "signal", name="go"))
     machine.do(c.Signal(x.id, "go", b"\x01"))
     machine.report(x, 0, done(plan, 0))
@@ -481,7 +482,7 @@ def test_a_loop_that_failed_for_good_runs_again_from_its_first_item():
     machine.report(x, 0, spawns(plan, 0, [b"\x01"]))
     machine.report(x, 1, failed("s1"), path=(0,))
     (letter,) = letters(machine)
-    machine.do(c.RedriveLetters([letter.number]))
+    machine.do(c.RedriveDeadLettersCommand([letter.number]))
     machine.report(x, 0, spawns(plan, 0, [b"\x01"]))
     machine.report(x, 1, done(plan, 1), path=(0,))
     machine.report(x, 0, done(plan, 0))
@@ -496,7 +497,7 @@ def test_a_step_beside_a_dead_letter_goes_on():
     fx = machine.report(x, 1, done(plan, 1))
     assert fx.finished == []
     assert 1 in x.outputs
-    assert isinstance(machine.do(c.RedriveLetters([1])).ready[0], Ready)
+    assert isinstance(machine.do(c.RedriveDeadLettersCommand([1])).ready[0], ReadyAttempt)
 
 
 @pytest.mark.parametrize(
@@ -509,7 +510,7 @@ def test_a_step_beside_a_dead_letter_goes_on():
     ],
 )
 def test_failures_that_differ_by_numbers_ids_and_quotes_have_one_fingerprint(one, other):
-    assert normal_text(one) == normal_text(other)
+    assert normalize_error_text(one) == normalize_error_text(other)
     assert fingerprint_of("w", "s", "c", one) == fingerprint_of("w", "s", "c", other)
 
 
@@ -559,4 +560,4 @@ def test_ids_of_letters_are_read_back_and_nothing_else_is():
 )
 def test_a_filter_matches_by_every_field(fields, expected):
     _, _, letter = dead()
-    assert matches(LetterFilter(**fields), letter) is expected
+    assert matches(DeadLetterFilter(**fields), letter) is expected

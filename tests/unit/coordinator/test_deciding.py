@@ -9,11 +9,17 @@ import pytest
 
 from node.caller import Caller
 from node.coordinator.compiler import language_compiler
-from node.coordinator.run.decisions import Awaited, awaited_in, may_decide, names_of, signed
-from node.coordinator.state.program import Program
+from node.coordinator.run.approvals.decisions import (
+    SignalStep,
+    may_decide,
+    names_of,
+    signal_steps_in,
+    with_decider,
+)
+from node.coordinator.state.executions.program import Program
+from node.language import codec
+from node.language.v2.steps.approval_decisions import decision_problem
 from tests.transcripts import transcribed
-from workflow import codec
-from workflow.level2.decisions import problem_of
 
 
 def login(subject: str, *groups: str) -> Caller:
@@ -54,7 +60,7 @@ def test_without_approvers_everybody_may_decide_and_with_them_names_are_compared
 
 def test_what_was_said_of_who_decides_becomes_a_claim() -> None:
     def said(value: Any) -> Any:
-        return codec.decode(signed(codec.encode(value), "local:ann"))
+        return codec.decode(with_decider(codec.encode(value), "local:ann"))
 
     assert said({"approved": True}) == {"approved": True, "by": "local:ann"}
     assert said({"approved": True, "by": None}) == {"approved": True, "by": "local:ann"}
@@ -65,18 +71,18 @@ def test_what_was_said_of_who_decides_becomes_a_claim() -> None:
 
 def test_a_decision_says_whether_and_perhaps_why() -> None:
     for decision in ({"approved": True}, {"approved": False, "comment": "no"}, {"approved": True, "by": "x"}):
-        assert problem_of(decision) is None
-    assert problem_of(None) == transcribed()
-    assert problem_of([]) == transcribed()
-    assert problem_of({"approved": "yes"}) == transcribed()
-    assert problem_of({"approved": True, "claimed_by": "x"}) == transcribed("claimed_by")
-    assert problem_of({"approved": True, "claimed_by": "x"}, is_checked=True) is None
+        assert decision_problem(decision) is None
+    assert decision_problem(None) == transcribed()
+    assert decision_problem([]) == transcribed()
+    assert decision_problem({"approved": "yes"}) == transcribed()
+    assert decision_problem({"approved": True, "claimed_by": "x"}) == transcribed("claimed_by")
+    assert decision_problem({"approved": True, "claimed_by": "x"}, is_checked=True) is None
 
 
-def awaited(*nodes: dict[str, Any], edges: Any = ()) -> tuple[Awaited, ...] | None:
+def awaited(*nodes: dict[str, Any], edges: Any = ()) -> tuple[SignalStep, ...] | None:
     payload = json.dumps({"language": 2, "nodes": nodes, "edges": edges}).encode()
     compiled = language_compiler()(payload)
-    return awaited_in(Program(compiled.control), compiled.payload)
+    return signal_steps_in(Program(compiled.control), compiled.payload)
 
 
 def test_what_steps_wait_for_is_read_from_their_definition() -> None:
@@ -95,14 +101,16 @@ def test_what_steps_wait_for_is_read_from_their_definition() -> None:
         ("e", "approval", "approval:e", ()),
     ]
     order = found[2]
-    assert [order.may_be(name) for name in ("order-7-paid", "order--paid", "order-paid", "order-7", "x")] == [
+    assert [
+        order.may_wait_for(name) for name in ("order-7-paid", "order--paid", "order-paid", "order-7", "x")
+    ] == [
         True,
         True,
         False,
         False,
         False,
     ]
-    assert order.shown() == "order-…-paid"
+    assert order.display_name() == "order-…-paid"
 
 
 def test_steps_that_are_written_in_another_order_than_they_run_keep_their_names() -> None:
@@ -123,5 +131,5 @@ def test_a_definition_that_cannot_be_read_says_nothing() -> None:
         language_compiler()(b'{"language": 2, "nodes": [{"id": "a", "type": "approval"}]}').control
     )
     for payload in (b"plan", b"[]", b'{"nodes": []}', b'{"nodes": [7]}', b'{"nodes": [{"id": "b"}]}'):
-        assert awaited_in(program, payload) is None
-    assert awaited_in(program, b'{"nodes": [{"id": "a"}]}') is not None
+        assert signal_steps_in(program, payload) is None
+    assert signal_steps_in(program, b'{"nodes": [{"id": "a"}]}') is not None

@@ -53,7 +53,7 @@ async def test_idle_definitions_go_at_once_when_many_come_also_in_a_process_that
 async def test_idle_definitions_are_dropped_once_while_the_log_is_slow(tmp_path):
     plans = {str(n): chain(n) for n in range(1, 13)}
     async with running(tmp_path, plans, settings=Settings(definitions_idle_max=4), serve=True) as rig:
-        proposing, dropped = rig.engine.leader.proposing, []
+        proposing, dropped = rig.engine.leader.proposer, []
         submit = proposing.submit
 
         def heard(command, **more):

@@ -6,12 +6,12 @@ import asyncio
 
 import pytest
 
-from node.coordinator.leader.demand import Rate, worth
-from node.features.queues.questions import GetDemand, PauseQueue
+from node.coordinator.leader.scheduling.queue_demand import DispatchRate, runners_for_backlog
+from node.features.queues.queries import GetQueueDemand, SetQueuePaused
+from node.language.messages import StepPolicy
 from tests.forward_rig import engine_of
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, make_plan
-from workflow.messages import StepPolicy
 
 READ = make_plan([Seg(effect="read")], name="read")
 GPU = make_plan([Seg(effect="read", policy=StepPolicy(queue="gpu"))], name="gpu")
@@ -19,17 +19,17 @@ PLANS = {"read": READ, "gpu": GPU}
 
 
 def test_a_rate_is_right_from_the_first_look_on():
-    rate = Rate(100)
-    rate.look(120, 1.0)
+    rate = DispatchRate(100)
+    rate.sample(120, 1.0)
     assert rate.per_s == pytest.approx(20.0)
     for second in range(2, 60):
-        rate.look(100 + 20 * second, 1.0)
+        rate.sample(100 + 20 * second, 1.0)
     assert rate.per_s == pytest.approx(20.0)
 
 
 def test_a_queue_that_was_forgotten_and_came_back_counts_anew():
-    rate = Rate(1000)
-    rate.look(5, 1.0)
+    rate = DispatchRate(1000)
+    rate.sample(5, 1.0)
     assert rate.per_s == pytest.approx(5.0)
 
 
@@ -47,23 +47,23 @@ def test_a_queue_that_was_forgotten_and_came_back_counts_anew():
 def test_what_waits_is_worth_the_runners_that_would_have_done_it_in_ten_seconds(
     waiting, busy, slots, done_per_s, runners
 ):
-    assert worth(waiting, busy=busy, slots=slots, done_per_s=done_per_s) == runners
+    assert runners_for_backlog(waiting, busy=busy, slots=slots, done_per_s=done_per_s) == runners
 
 
 @virtual
 async def test_a_leader_tells_what_each_queue_has_and_who_takes_it(tmp_path):
     async with cluster_of(tmp_path, PLANS, workers=("w1",), behave=stays) as cluster:
         cluster.workers["w1"].agent.set_slots(4)
-        await engine_of(cluster.coordinator).ask(PauseQueue("gpu"))
+        await engine_of(cluster.coordinator).call_leader(SetQueuePaused("gpu"))
         await cluster.coordinator.start([cluster.request("gpu") for _ in range(7)])
-        total, *queues = await engine_of(cluster.coordinator).ask(GetDemand("mail"))
+        total, *queues = await engine_of(cluster.coordinator).call_leader(GetQueueDemand("mail"))
         of = {view.name: view for view in queues}
         assert set(of) == {"default", "gpu", "mail"}
         assert (total.name, total.slots, total.slots_voters, total.workers) == ("", 6, 2, 1)
         assert (of["gpu"].backlog, of["gpu"].load, of["default"].backlog) == (7, 0.0, 0)
-        await engine_of(cluster.coordinator).ask(PauseQueue("gpu", False))
+        await engine_of(cluster.coordinator).call_leader(SetQueuePaused("gpu", False))
         await only(cluster, "nobody")
-        assert (await engine_of(cluster.coordinator).ask(GetDemand()))[0].workers == 0, (
+        assert (await engine_of(cluster.coordinator).call_leader(GetQueueDemand()))[0].workers == 0, (
             "who drains takes nothing"
         )
 
@@ -76,6 +76,6 @@ async def test_a_new_leader_knows_the_backlog_and_its_age(tmp_path):
         await asyncio.sleep(5)
         cluster.elect("v2")
         await asyncio.sleep(3)
-        _, _, gpu = await engine_of(cluster.coordinator).ask(GetDemand())
+        _, _, gpu = await engine_of(cluster.coordinator).call_leader(GetQueueDemand())
         assert (gpu.name, gpu.backlog, gpu.workers, gpu.load) == ("gpu", 1, 0, 1.0)
         assert gpu.oldest_age_s > 7

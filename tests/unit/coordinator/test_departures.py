@@ -7,10 +7,10 @@ import contextlib
 
 import pytest
 
-from node.coordinator.leader.departures import ends_in_time
+from node.coordinator.leader.workers.drain_deadlines import ends_in_time
 from node.coordinator.state.limits import Limits
-from node.worker.messages import Lost
-from node.worker.session import CancelAttempts, GiveBack, GiveUp
+from node.worker.messages import AttemptLoss
+from node.worker.task_protocol import CancelAttempts, GiveBack, GiveUp
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, done, make_plan
 
@@ -32,11 +32,11 @@ async def running_on_w1(cluster, plan, *, others=True):
 
 def open_up(cluster, name):
     cluster.all()[name].pool.credits_max = 10
-    cluster.all()[name].agent.use(cluster.all()[name].pool)
+    cluster.all()[name].agent.set_pool(cluster.all()[name].pool)
 
 
 def usually_takes(cluster, plan, seconds):
-    cluster.coordinator.replica.state.definitions[plan.hash].program.ran(0, seconds)
+    cluster.coordinator.replica.state.definitions[plan.hash].program.record_duration(0, seconds)
 
 
 def finish(cluster, name, plan, value=b"\x01"):
@@ -145,7 +145,7 @@ async def test_what_nobody_else_takes_stays_to_the_end_and_that_loss_counts_for_
         if end == "killed":
             cluster.workers["w1"].stop()
         else:
-            cluster.workers["w1"].pool.finish(key, Lost("pool_closed", "shut down", True, False))
+            cluster.workers["w1"].pool.finish(key, AttemptLoss("pool_closed", "shut down", True, False))
         await asyncio.sleep(3)
         open_up(cluster, "w2")
         await cluster.until(lambda: "w2" in cluster.where(id))

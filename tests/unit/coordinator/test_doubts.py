@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.state import encode_execution
 from tests.unit.coordinator.plans import Machine, Seg, failed, make_plan, retrying
 from tests.unit.coordinator.test_long_loops import LETTERS, key_of
@@ -17,7 +17,7 @@ def test_a_write_keeps_its_key_when_it_was_redriven_and_did_not_run_again() -> N
     m.do(c.RaiseLevel(LEVEL))
     x = m.start(plan)
     m.report(x, 0, failed("s0", code="timeout"))
-    m.do(c.RedriveLetters([m.attempt(x, 0).dead]))
+    m.do(c.RedriveDeadLettersCommand([m.attempt(x, 0).dead]))
     m.report(x, 1, failed("s1"))
     m.do(c.Withdrawn(x.id, 0, (), m.attempt(x, 0).number))
     del m.finished[x.id]

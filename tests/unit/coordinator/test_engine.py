@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.engine import StartRequest
-from node.coordinator.run.commands import Part
+from node.coordinator.run.commands import BatchPart
 from node.coordinator.settings import Settings
 from node.coordinator.state.limits import Limits
 from node.errors import (
@@ -23,13 +23,13 @@ from node.errors import (
     TooLarge,
 )
 from node.features import schema
-from node.worker.messages import Lost, TaskOutcome
+from node.language import codec
+from node.worker.messages import AttemptLoss, TaskOutcome
 from raft import errors as raft_errors
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying, spawns, waits
 from tests.unit.coordinator.rig import MemoryLog, encode, raise_level, running, settle
 from tests.waiting import until
-from workflow import codec
 
 ONE = chain(1)
 TWO = chain(2)
@@ -208,7 +208,7 @@ async def test_lists_are_newest_first_with_cursors_over_live_and_history(tmp_pat
 
 
 async def test_a_late_page_of_a_history_leaves_the_loop_to_others(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.coordinator.leader.reads._EVENTS_AT_ONCE", 1)
+    monkeypatch.setattr("node.coordinator.leader.reads.execution_reads._EVENTS_AT_ONCE", 1)
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
@@ -307,7 +307,7 @@ async def test_what_becomes_ready_in_the_batch_that_ends_its_execution_does_not_
         await asyncio.sleep(0)
         task = next(task for task in rig.workers.seen if task.segment == 1)
         key = (task.execution_id, task.segment, task.path, task.attempt)
-        rig.engine.leader.reporting.outcomes("w1", [TaskOutcome(*key, result=encode(failed("s1")))])
+        rig.engine.leader.reports.handle_outcomes("w1", [TaskOutcome(*key, result=encode(failed("s1")))])
         assert (await rig.engine.get(view.id, wait_s=5)).status == "failed"
         await signalled
 
@@ -315,14 +315,14 @@ async def test_what_becomes_ready_in_the_batch_that_ends_its_execution_does_not_
 async def test_an_attempt_that_nobody_has_is_found_counted_and_taken_up_again(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        rig.engine._look_at([view.id])
+        rig.engine._check_executions([view.id])
         assert rig.engine.stats()["attempts_rescued_total"] == 0
         rig.engine.leader.scheduler.clear()  # what no code of ours does while it leads
         rig.engine.leader.set_capacity("w1", 5)
         await settle()
         assert (await rig.engine.get(view.id)).status == "queued"
         for _ in range(2):
-            rig.engine._look_at([view.id])
+            rig.engine._check_executions([view.id])
             rig.engine._suspects, rig.engine._suspects_before = set(), rig.engine._suspects
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
         assert rig.engine.stats()["attempts_rescued_total"] == 1
@@ -337,13 +337,13 @@ async def test_what_waits_for_space_in_the_log_is_not_taken_for_lost(tmp_path):
         await settle()
         assert rig.engine.stats()["inbox"] == 1
         for _ in range(3):
-            rig.engine._look_at([view.id])
+            rig.engine._check_executions([view.id])
             rig.engine._suspects, rig.engine._suspects_before = set(), rig.engine._suspects
         assert rig.engine.stats()["attempts_rescued_total"] == 0
         rig.log.error = None
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
         assert len(rig.workers.seen) == 1
-        assert rig.engine.leader.proposing.inbox_bytes == rig.engine.stats()["inbox"] == 0
+        assert rig.engine.leader.proposer.inbox_bytes == rig.engine.stats()["inbox"] == 0
 
 
 async def test_a_request_that_cannot_be_stored_is_refused_alone(tmp_path):
@@ -352,7 +352,7 @@ async def test_a_request_that_cannot_be_stored_is_refused_alone(tmp_path):
         good, bad, also_good = await rig.engine.start(requests)
         assert (good.status, also_good.status) == ("running", "running")
         assert isinstance(bad, RequestInvalid)
-        assert rig.engine.leader.proposing.inbox_bytes == 0
+        assert rig.engine.leader.proposer.inbox_bytes == 0
         with pytest.raises(RequestInvalid):
             await rig.engine.cancel(good.id, reason="\ud800")
 
@@ -362,12 +362,12 @@ async def test_a_report_that_cannot_be_stored_ends_its_attempt(tmp_path):
         (view,) = await rig.engine.start([rig.request()])
         await settle()
         task = rig.workers.seen[0]
-        lost = Lost("runner_died", "half of a pair: \ud800", started=True, at_fault=True)
+        lost = AttemptLoss("runner_died", "half of a pair: \ud800", started=True, at_fault=True)
         for _ in range(3):
             await settle()
             task = rig.workers.seen[-1]
             key = (task.execution_id, task.segment, task.path, task.attempt)
-            rig.engine.leader.reporting.outcomes("w1", [TaskOutcome(*key, lost=lost)])
+            rig.engine.leader.reports.handle_outcomes("w1", [TaskOutcome(*key, lost=lost)])
         view = await rig.engine.get(view.id, wait_s=5)
         assert (view.status, view.error.code) == ("failed", "result_invalid")
 
@@ -408,7 +408,7 @@ async def test_what_never_started_is_handed_out_again_without_a_trace(tmp_path):
     def behave(task):
         tries.append(task)
         if len(tries) < 3:
-            return Lost("plan_unavailable", "not yet", started=False, at_fault=False)
+            return AttemptLoss("plan_unavailable", "not yet", started=False, at_fault=False)
         return done(ONE, 0)
 
     settings = Settings(requeue_delay_s=0.001)
@@ -420,7 +420,7 @@ async def test_what_never_started_is_handed_out_again_without_a_trace(tmp_path):
 
 async def test_a_task_that_nobody_can_start_fails_after_a_while(tmp_path):
     def behave(task):
-        return Lost("plan_unavailable", "no such file", started=False, at_fault=False)
+        return AttemptLoss("plan_unavailable", "no such file", started=False, at_fault=False)
 
     settings = Settings(requeue_delay_s=0.0001, requeue_delay_s_max=0.001, requeues_max=5)
     async with running(tmp_path, {"plan": ONE}, behave=behave, settings=settings) as rig:
@@ -604,7 +604,7 @@ async def test_starts_with_many_tags_fill_an_entry_and_do_not_burst_it(tmp_path)
     async with running(tmp_path, {"plan": ONE}) as rig:
         await rig.engine.start([rig.request(tags=tags) for _ in range(200)])
         for _, commands in rig.log.entries:
-            assert not any(isinstance(schema().decode(command), Part) for command in commands)
+            assert not any(isinstance(schema().decode(command), BatchPart) for command in commands)
 
 
 async def test_a_result_over_the_limit_fails_its_step(tmp_path):

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.coordinator.leader.scheduler import Scheduler, key_of, labels_of
-from node.coordinator.leader.workers import Worker
+from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.scheduling.worker_selection import Worker
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.effects import Ready
+from node.coordinator.state.effects import ReadyAttempt
 from tests.unit.coordinator.plans import Machine, chain, start
 
 PLAN = chain(1)
@@ -28,7 +28,7 @@ class Nowhere:
         raise AssertionError("the scheduler does not cancel")
 
 
-def attempts(count: int, *, since: float = 1000.0) -> list[Ready]:
+def attempts(count: int, *, since: float = 1000.0) -> list[ReadyAttempt]:
     """Attempts of executions "0", "1" …, ready since `since`."""
     machine = Machine(PLAN, now=since)
     commands = [start(PLAN, str(number)) for number in range(count)]
@@ -230,7 +230,7 @@ def test_what_had_its_turn_and_comes_back_goes_before_its_equals():
 def test_counts_are_right_and_nothing_is_lost_whatever_is_pushed_withdrawn_and_taken(operations):
     made = one_worker(aging_s=5.0, aging_every=2)
     fresh = iter(attempts(len(operations)))
-    waiting: dict[str, Ready] = {}
+    waiting: dict[str, ReadyAttempt] = {}
     for now, (operation, priority, flow) in enumerate(operations):
         if operation == "p":
             item = next(fresh)
@@ -254,17 +254,17 @@ def test_where_an_attempt_stands_is_told():
     items = attempts(6)
     for item, priority, flow in zip(items, (9, 9, 5, 5, 5, 1), "aabaac", strict=True):
         made.push(item, "default", priority, flow=flow)
-    standing = made.standing(key_of(items[4]))
+    standing = made.queue_position(key_of(items[4]))
     assert standing is not None
     assert (standing.ahead_priority, standing.ahead_flow, standing.waiting_priority) == (2, 1, 3)
     assert standing.ages_at == 1030.0
     assert (standing.workers_fitting, standing.slots_fitting) == (1, 0)
     made.withdraw(key_of(items[0]))
     made.withdraw(key_of(items[3]))
-    standing = made.standing(key_of(items[4]))
+    standing = made.queue_position(key_of(items[4]))
     assert standing is not None
     assert (standing.ahead_priority, standing.ahead_flow) == (1, 0)
-    assert made.standing(key_of(items[0])) is None
+    assert made.queue_position(key_of(items[0])) is None
 
 
 def test_withdrawn_attempts_take_no_room():
@@ -285,7 +285,7 @@ def test_many_flows_that_come_and_go_are_not_remembered():
         made.push(item, "default", 5, flow=str(number))
         taken(made)
     [queue] = made._queues.values()
-    assert len(queue.turns_of(5).accounts) <= 2048
+    assert len(queue.ledger_of(5).accounts) <= 2048
 
 
 def test_a_hand_out_costs_about_the_same_with_five_thousand_flows_waiting():

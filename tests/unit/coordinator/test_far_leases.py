@@ -7,10 +7,10 @@ import contextlib
 
 import pytest
 
-from node.coordinator.leader.leases import LONGER_S, REMEMBERED_S, longer_leases
-from node.coordinator.state.levels import REGIONS_LEVEL
+from node.coordinator.leader.workers.leases import LEASE_EXTENSION_S, REMOVAL_GRACE_S, lease_extensions
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
 from node.sites import Site
-from node.worker.session import HeartbeatTakenFar
+from node.worker.task_protocol import HeartbeatTakenFar
 from tests.unit.coordinator import dispatch_rig
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, make_plan
@@ -122,11 +122,11 @@ async def test_at_200_ms_each_way_and_confirmation_half_of_the_lease_is_always_l
 async def test_no_lease_is_longer_before_all_can_wait_for_it_nor_long_after_the_last_other_region(tmp_path):
     async with spread(tmp_path) as cluster:
         members, now = cluster.coordinator.leader.membership, cluster.coordinator.leader.cluster_time
-        assert longer_leases(members, REGIONS_LEVEL, now) == ({"w1", "w2"}, LONGER_S)
-        assert longer_leases(members, REGIONS_LEVEL - 1, now) == (set(), 0)
+        assert lease_extensions(members, REGIONS_LEVEL, now) == ({"w1", "w2"}, LEASE_EXTENSION_S)
+        assert lease_extensions(members, REGIONS_LEVEL - 1, now) == (set(), 0)
         await cluster.coordinator.remove_member("w1")
-        assert longer_leases(members, REGIONS_LEVEL, now + 60) == (set(), LONGER_S)
-        assert longer_leases(members, REGIONS_LEVEL, now + REMEMBERED_S + 1) == (set(), 0)
+        assert lease_extensions(members, REGIONS_LEVEL, now + 60) == (set(), LEASE_EXTENSION_S)
+        assert lease_extensions(members, REGIONS_LEVEL, now + REMOVAL_GRACE_S + 1) == (set(), 0)
 
 
 @pytest.mark.parametrize("leader", ["v1", "v2"])

@@ -6,8 +6,8 @@ import asyncio
 import random
 from types import SimpleNamespace
 
-from node.coordinator.leader.admission import Admission
-from node.coordinator.leader.proposals import Proposing
+from node.coordinator.leader.admission.controller import AdmissionController
+from node.coordinator.leader.proposer import Proposer
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
 from node.coordinator.state.state import State
@@ -28,7 +28,7 @@ class FarLog:
         self._asked_at: list[float] = []
         self._timers: list[asyncio.TimerHandle] = []
         clock = SimpleNamespace(now=self.loop.time)
-        self.proposing = Proposing(Settings(), clock, random.Random(1), self._later, lambda data: None)
+        self.proposing = Proposer(Settings(), clock, random.Random(1), self._later, lambda data: None)
         self.proposing.way_s = way_s
         self.proposing.open(self)
 
@@ -54,7 +54,7 @@ class FarLog:
     def _commit(self, token: int, size: int) -> None:
         self._bytes -= size
         items = self.proposing.take(token)
-        self.proposing.answer(token, items, [None] * len(items))
+        self.proposing.notify_waiters(token, items, [None] * len(items))
 
     def answer(self, slot, answer) -> None:
         self.took_s.append(self.loop.time() - self._asked_at[slot])
@@ -103,14 +103,14 @@ async def test_no_more_bytes_are_under_way_than_the_log_takes_and_the_rest_follo
 @virtual
 async def test_starts_on_their_way_count_as_live():
     log = FarLog(WAY_S)
-    admission = Admission(Settings(executions_live_max=5), log.proposing, Figures())
+    admission = AdmissionController(Settings(executions_live_max=5), log.proposing, Figures())
     for _ in range(10):
-        if admission.start(State(), "default", 0) is None:
+        if admission.start_refusal(State(), "default", 0) is None:
             log.submit()
         await asyncio.sleep(WAY_S / 12)
     assert admission.refused == {"executions_live_max": 5}
     await asyncio.sleep(WAY_S)
-    assert admission.start(State(), "default", 0) is None
+    assert admission.start_refusal(State(), "default", 0) is None
 
 
 @virtual

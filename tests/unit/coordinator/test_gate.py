@@ -7,19 +7,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.views import nobody_runs, status_of
+from node.coordinator.leader.reads.views import nobody_runs, status_of
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.state.effects import Accepted, Refused
+from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.invariants import check_invariants
 from node.coordinator.state.state import Gate
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
+from node.language import codec
+from node.language.messages import Concurrency, ControlPlan, RateLimit
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, put, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
-from workflow import codec
-from workflow.messages import Concurrency, ControlPlan, RateLimit
 
 
 def limited(
@@ -80,10 +80,10 @@ def test_a_workflow_that_says_reject_refuses_starts_and_a_refused_key_may_be_use
     plan = limited(2, on_full="reject")
     m = Machine(plan)
     answers = m.do(*[start(plan, id, key=id) for id in "123"]).answers
-    assert [type(answer) for answer in answers] == [Accepted, Accepted, Refused]
+    assert [type(answer) for answer in answers] == [StartAccepted, StartAccepted, CommandRefused]
     assert answers[2].limit == "concurrency.max"
     m.report(m.state.executions["1"], 0, done(plan, 0))
-    assert isinstance(m.do(start(plan, "4", key="3")).answers[0], Accepted)
+    assert isinstance(m.do(start(plan, "4", key="3")).answers[0], StartAccepted)
     assert begun(m) == ["2", "4"]
 
 
@@ -96,7 +96,10 @@ def test_a_start_behind_the_end_of_another_is_decided_by_the_rule_that_all_membe
     x = m.start(plan, "1")
     end = c.Completed("1", 0, (), m.attempt(x, 0).number, done(plan, 0))
     answers = m.do(end, start(plan, "2"), start(plan, "3")).answers
-    assert [type(answer) for answer in answers[1:]] == [Refused if level < 4 else Accepted, Refused]
+    assert [type(answer) for answer in answers[1:]] == [
+        CommandRefused if level < 4 else StartAccepted,
+        CommandRefused,
+    ]
 
 
 def test_cancel_oldest_gives_the_slot_of_the_oldest_to_the_newest():

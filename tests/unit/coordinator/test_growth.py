@@ -15,15 +15,15 @@ import pytest
 from node.coordinator.compiler import language_compiler
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.state.audit_chain import AuditRow
+from node.coordinator.state.audit.audit_chain import AuditRow
 from node.coordinator.state.effects import Effects
 from node.coordinator.state.state import State
 from node.coordinator.state.store.flush import FinishedRow
-from node.coordinator.state.store.history import HistoryReader, HistoryStore, Wanted
-from node.coordinator.state.store.spared import NOTHING
+from node.coordinator.state.store.history import HistoryFilter, HistoryReader, HistoryStore
+from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS
+from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 from node.tenants import key_of
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, put, spawns, start
-from workflow.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 
 FEW = 60
 
@@ -125,7 +125,7 @@ def dead_letters_of_one_execution(count: int) -> int:
     letters = list(machine.state.deadletters.letters)
     assert len(letters) == count
     for letter in letters:
-        machine.do(c.RedriveLetters([letter]))
+        machine.do(c.RedriveDeadLettersCommand([letter]))
     return machine.cost
 
 
@@ -174,9 +174,9 @@ class Ended:
             now=1.0,
             audited=audited,
             recorded=[],
-            moved=[],
+            recorded_events=[],
             ended=[],
-            spared=NOTHING,
+            exemptions=NO_EXEMPTIONS,
             index=first,
         )
         self.store.write(job)  # type: ignore[arg-type]
@@ -188,7 +188,7 @@ class Ended:
         tags = {"shop": str(number % 10)}
         return FinishedRow(number, str(number), status, workflow, 1.0, 1.0, 1.0, tags, None, 1, 1, b"", b"")
 
-    def steps_of(self, wanted: Wanted) -> int:
+    def steps_of(self, wanted: HistoryFilter) -> int:
         """Instructions that SQLite runs for a page, in tens."""
         return _steps(self.reader._connection, lambda: self.reader.search(wanted, below=1 << 60, limit=3))
 
@@ -210,12 +210,12 @@ def _steps(connection: sqlite3.Connection, work: Callable[[], object]) -> int:
 def test_a_page_of_history_costs_the_same_however_long_that_is(tmp_path):
     short, long = Ended(tmp_path / "short.db", 500), Ended(tmp_path / "long.db", 4000)
     for wanted in (
-        Wanted(),
-        Wanted(status="failed"),
-        Wanted(tenant="acme"),
-        Wanted(tag=("shop", "3")),
-        Wanted(tenant="acme", tag=("shop", "3"), status="completed"),
-        Wanted(tenant="acme", workflow_id="w"),
+        HistoryFilter(),
+        HistoryFilter(status="failed"),
+        HistoryFilter(tenant="acme"),
+        HistoryFilter(tag=("shop", "3")),
+        HistoryFilter(tenant="acme", tag=("shop", "3"), status="completed"),
+        HistoryFilter(tenant="acme", workflow_id="w"),
     ):
         assert long.steps_of(wanted) <= short.steps_of(wanted) + 5, wanted
 

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.leader.hedges import Durations
+from node.coordinator.leader.scheduling.hedging import RecentDurations
 from node.coordinator.settings import Settings
-from node.worker.messages import Lost
+from node.language.messages import ControlPlan, SegmentResult, StepPolicy, Task
+from node.worker.messages import AttemptLoss
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done, failed, retrying
 from tests.unit.coordinator.rig import FakeWorkers, Rig, running
 from tests.waiting import until
-from workflow.messages import ControlPlan, SegmentResult, StepPolicy, Task
 
 HEDGED = chain(1, level=2, policy=StepPolicy(hedge=True))
 WRITES = chain(1, effect="write", level=2, policy=StepPolicy(hedge=True))
@@ -109,7 +109,12 @@ async def test_nobody_is_told_to_stop_before_the_result_is_committed(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "end", [failed(), Lost("runner_died", "gone", True, True), Lost("not_taken", "full", False, False)]
+    "end",
+    [
+        failed(),
+        AttemptLoss("runner_died", "gone", True, True),
+        AttemptLoss("not_taken", "full", False, False),
+    ],
 )
 async def test_when_one_of_the_two_fails_the_other_one_decides(tmp_path, end):
     plan = chain(1, level=2, policy=StepPolicy(hedge=True, retry=retrying(1).retry))
@@ -138,7 +143,7 @@ async def test_when_both_are_lost_it_is_handed_out_again(tmp_path):
         run, task = await m.hedged()
         m.other.behave = lambda task: m.result()
         m.rig.engine.leader.detach("w1", "lease ended")
-        m.other.finish(task, Lost("runner_died", "gone", True, False))
+        m.other.finish(task, AttemptLoss("runner_died", "gone", True, False))
         assert (await run).status == "completed"
         assert m.other.seen[-1].attempt == task.attempt + 1
 
@@ -157,7 +162,7 @@ async def test_a_worker_that_reports_what_another_one_has_is_told_to_stop_unless
 async def test_writes_have_one_worker_whatever_their_policy_says(tmp_path):
     async with two(tmp_path, WRITES) as m:
         run, task = await m.stuck()
-        assert m.rig.engine.leader.hedging.out == {}
+        assert m.rig.engine.leader.hedging.dispatched_at == {}
         m.first.finish(task, m.result())
         await run
         assert m.other.seen == []
@@ -166,10 +171,10 @@ async def test_writes_have_one_worker_whatever_their_policy_says(tmp_path):
 async def test_no_more_than_the_share_has_a_second_worker(tmp_path):
     async with two(tmp_path, hedge_share=0.01, quick=30) as m:
         leader = m.rig.engine.leader
-        leader.hedging._saved = 1.0
+        leader.hedging._tokens = 1.0
         runs = [await m.stuck() for _ in range(5)]
         await until(lambda: m.other.seen)
-        assert leader.hedging._saved < 1.0
+        assert leader.hedging._tokens < 1.0
         for run, task in runs:
             m.first.finish(task, m.result())
             await run
@@ -177,7 +182,7 @@ async def test_no_more_than_the_share_has_a_second_worker(tmp_path):
 
 
 def test_the_p95_needs_a_sample_and_follows_the_last_attempts():
-    durations = Durations()
+    durations = RecentDurations()
     for number in range(19):
         durations.add(float(number))
     assert durations.p95_s(20) is None

@@ -21,8 +21,8 @@ from node.coordinator.replica import Replica
 from node.coordinator.settings import Settings
 from node.coordinator.state.store import history_copy
 from node.coordinator.state.store.audit import AuditStore
-from node.coordinator.state.store.history import NUMBER_MAX, Gap, HistoryPage, Wanted
-from node.coordinator.state.store.history_copy import HistoryCopier, answer_page
+from node.coordinator.state.store.history import NUMBER_MAX, HistoryFilter, HistoryGap, HistoryPage
+from node.coordinator.state.store.history_copy import HistoryCopier, serve_page
 from node.coordinator.state.store.stores import Stores
 from node.errors import NotFound, OutcomeUnknown, RequestInvalid, Unavailable
 from node.features import schema
@@ -66,7 +66,7 @@ class Source:
 
     async def fetch(self, request: bytes) -> bytes:
         self.asked.append(request)
-        return await answer_page(request, self.stores, self.settings)
+        return await serve_page(request, self.stores, self.settings)
 
 
 @contextlib.asynccontextmanager
@@ -98,7 +98,7 @@ def copier(stores: Stores, origin: Source) -> HistoryCopier:
 
 async def known(stores: Stores, tag: tuple[str, str] | None = None) -> list[str]:
     rows = await stores.read_history(
-        lambda reader: reader.search(Wanted(tag=tag), below=1 << 60, limit=1000)[0]
+        lambda reader: reader.search(HistoryFilter(tag=tag), below=1 << 60, limit=1000)[0]
     )
     return [row[1] for row in rows]
 
@@ -126,10 +126,10 @@ async def test_a_snapshot_leaves_a_gap_that_survives_a_restart_until_it_is_copie
         index, data = origin.snapshot()
         with opened(tmp_path) as stores:
             stores.install(index, [data])
-            assert stores.gap == Gap(index, 0.0, 4)
+            assert stores.gap == HistoryGap(index, 0.0, 4)
             assert stores.durable_index == index
         with opened(tmp_path) as stores:
-            assert stores.gap == Gap(index, 0.0, 4)
+            assert stores.gap == HistoryGap(index, 0.0, 4)
             assert await known(stores) == []
             await copy_all(stores, origin)
             assert await known(stores) == ["c", "b", "a"]
@@ -161,7 +161,7 @@ async def test_a_lost_history_file_is_a_gap(tmp_path):
         for file in (tmp_path / "copy").glob("history.db*"):
             file.unlink()
         with opened(tmp_path) as stores:
-            assert stores.gap == Gap(origin.index, 0.0, 3)
+            assert stores.gap == HistoryGap(origin.index, 0.0, 3)
             await copy_all(stores, origin)
             assert await known(stores) == ["b", "a"]
 
@@ -224,7 +224,7 @@ async def test_a_second_snapshot_widens_the_gap_and_a_late_page_does_not_close_i
             assert first is not None
             await origin.end("c")
             stores.install(*(lambda i, d: (i, [d]))(*origin.snapshot()))
-            second = Gap(origin.index, 0.0, 4)
+            second = HistoryGap(origin.index, 0.0, 4)
             assert stores.gap == second
             await stores.copy_in(HistoryPage([], [], None), first, now=0.0)
             await stores.copy_in(HistoryPage([], [], 1), first, now=0.0)
@@ -248,7 +248,7 @@ async def test_a_node_that_dies_between_pages_goes_on_where_it_was(tmp_path):
                 await copier(stores, origin).copy_page()
             assert len(await known(stores)) == 2
         with opened(tmp_path) as stores:
-            assert stores.gap == Gap(index, 0.0, 5)
+            assert stores.gap == HistoryGap(index, 0.0, 5)
             asked = len(origin.asked)
             await copy_all(stores, origin)
             assert len(origin.asked) - asked == 5, "four rows and the end"
@@ -267,9 +267,9 @@ async def test_a_page_and_the_place_after_it_are_written_together_or_not_at_all(
             with pytest.raises(sqlite3.IntegrityError, match="killed"):
                 await copier(stores, origin).copy_page()
             assert await known(stores) == []
-            assert stores.gap == Gap(index, 0.0, 3)
+            assert stores.gap == HistoryGap(index, 0.0, 3)
         with opened(tmp_path) as stores:
-            assert stores.gap == Gap(index, 0.0, 3)
+            assert stores.gap == HistoryGap(index, 0.0, 3)
             await copy_all(stores, origin)
             assert await known(stores) == ["b", "a"]
 
@@ -324,7 +324,7 @@ async def test_what_is_here_is_not_overwritten_and_what_retention_removed_does_n
             origin.machine.now = 1102.5  # a and b ended more than 100 s ago
             await copy_all(stores, origin)
             assert await known(stores) == ["d", "c"]
-            rows, _ = await stores.read_history(lambda r: r.search(Wanted(), below=99, limit=1))
+            rows, _ = await stores.read_history(lambda r: r.search(HistoryFilter(), below=99, limit=1))
             assert rows[0][8] == "mine"
 
 
@@ -586,7 +586,7 @@ async def test_a_new_voter_becomes_whole_from_the_leader_over_streams(tmp_path, 
         ended = [await rig.run(by=Caller("ann", "default", "admin", "local")) for _ in range(3)]
 
         async def fetch(request: bytes) -> bytes:
-            return await history_copy.joined(rig.engine.stream_history_page("n2", request))
+            return await history_copy.join_chunks(rig.engine.stream_history_page("n2", request))
 
         async def nowhere(execution_id: str) -> bytes | None:
             raise AssertionError("asked although whole")
@@ -618,7 +618,9 @@ async def test_while_history_is_copied_single_reads_ask_others(tmp_path):
 
         async def fetch(execution_id: str) -> bytes | None:
             asked.append(execution_id)
-            data = await history_copy.joined(rig.engine.stream_history_record("n2", execution_id.encode()))
+            data = await history_copy.join_chunks(
+                rig.engine.stream_history_record("n2", execution_id.encode())
+            )
             return data or None
 
         async with follower(tmp_path / "2", lambda e: e.set_history_sources(no_page, fetch)) as engine:
@@ -642,12 +644,12 @@ async def test_a_source_writes_what_has_ended_before_it_answers(tmp_path):
     async with leader(tmp_path / "1") as rig:
         await rig.run()
         index = rig.engine.replica.applied_index
-        request = history_copy._encode(history_copy.PageRequest(index, 0.0, NUMBER_MAX))
+        request = history_copy._encode(history_copy.HistoryPageRequest(index, 0.0, NUMBER_MAX))
         page = history_copy._page_decoder.decode(await rig.engine.history_page(request))
         assert len(page.rows) == 1
         with pytest.raises(Unavailable, check=transcribed()):
             await rig.engine.history_page(
-                history_copy._encode(history_copy.PageRequest(index + 99, 0.0, NUMBER_MAX))
+                history_copy._encode(history_copy.HistoryPageRequest(index + 99, 0.0, NUMBER_MAX))
             )
         with pytest.raises(RequestInvalid):
             await rig.engine.history_page(b"\xc1")
@@ -697,7 +699,7 @@ async def test_a_follower_reads_stale_streams_events_flushes_and_looks_for_the_s
         events = asyncio.create_task(follow_events())
         patient = asyncio.create_task(engine.get(waiting.id, wait_s=30, stale=True))
         await until(lambda: "step_waiting" in seen)
-        engine._look_at([waiting.id])
+        engine._check_executions([waiting.id])
         assert engine._suspects == set(), "only who leads rescues"
         await rig.engine.cancel(waiting.id)
         follow(rig, engine)
@@ -785,7 +787,7 @@ class Node:
             await asyncio.Event().wait()  # until this node is killed
         self.pages += 1
         (other,) = [node for node in self.others.values() if node is not self]
-        return await history_copy.joined(other.engine.stream_history_page(self.id, request))
+        return await history_copy.join_chunks(other.engine.stream_history_page(self.id, request))
 
     async def fetch_record(self, execution_id: str) -> bytes | None:
         (other,) = [node for node in self.others.values() if node is not self]

@@ -10,9 +10,9 @@ import pytest
 from node.coordinator import inprocess
 from node.coordinator.clock import SystemClock
 from node.coordinator.compiler import language_compiler
+from node.language.messages import SegmentResult, Task
+from node.language.steps.registry import LEVEL1
 from tests.unit.coordinator.plans import failed
-from workflow.messages import SegmentResult, Task
-from workflow.steps.registry import LEVEL1
 
 
 async def test_a_write_that_hangs_holds_up_the_end_of_a_failed_run_for_a_while_only(
@@ -29,5 +29,5 @@ async def test_a_write_that_hangs_holds_up_the_end_of_a_failed_run_for_a_while_o
         return failed("fails", retryable=False)
 
     async with asyncio.timeout(5):
-        x = await inprocess.InProcess(compiled, run, SystemClock()).run("x", None)
+        x = await inprocess.InProcessEngine(compiled, run, SystemClock()).run("x", None)
     assert (x.status, x.error and x.error.node) == ("failed", "fails")

@@ -8,27 +8,27 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
-from node.bundles.values import Has, Walk
 from node.coordinator.compiler import language_compiler
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.state.levels import LEVEL_0_23
-from node.coordinator.state.slots import key_value
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.flow_control.slots import key_value
 from node.coordinator.state.state import Stage, spawn_of
 from node.errors import RequestInvalid
+from node.features.debugging.bundles.format.visitor import FieldContent, RecordingVisitor
+from node.features.editor.test_runs.planning.context import ResolutionContext
+from node.features.editor.test_runs.planning.derive import derive_test_run
+from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow, parse_workflow_json
+from node.language import codec
+from node.language.steps.base import Services
 from node.values.class_keys import ClassKeys
-from node.values.marked import Lock
-from node.values.sealing import DataKey, Sealer
-from node.worker.access import NO_ACCESS, Access
-from node.worker.segments import Segments
+from node.values.classified_format import KeyScope
+from node.values.encryption import DataKey, TenantEncryptor
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.runtime.segment_executor import SegmentExecutor
 from tests.marked import flow, step
 from tests.property.workflow.marked_runs import TENANT_KEY, Run
 from tests.unit.coordinator.plans import Machine, done, open_attempts
-from workflow import codec
-from workflow.steps.base import Services
-from workflow.trials.asked import Asked
-from workflow.trials.derive import derive
-from workflow.trials.drawing import Drawing, tree_of
 
 ORDERS = [{"customer": "a"}, {"customer": "a"}, {"customer": "b"}]
 BY_CUSTOMER = {"concurrency": {"key": "item.customer", "max": 1}}
@@ -58,7 +58,7 @@ class Spawned(Machine):
         super().__init__(self.plan)
         self.do(c.RaiseLevel(LEVEL_0_23))
         self.x = self.start(self.plan, context=codec.encode({"shop": "s"}), tenant=tenant)
-        runner = Segments(Services())
+        runner = SegmentExecutor(Services())
         task = task_for(self.fx.ready[0], None)
         self.result = runner.run_now(runner.load(found.plan, found.payload), task, access)
 
@@ -80,7 +80,7 @@ def test_rate_and_fairness_keys_read_the_item_beside_inputs_and_tenant():
         {"key": "item.customer", "per_second": 1},
         {"key": "tenant + inputs.shop + item.customer"},
     )
-    m = Spawned(loop({"rate": rate, "fairness": fairness}), Access(None, None, "t"), "t")
+    m = Spawned(loop({"rate": rate, "fairness": fairness}), TaskAccess(None, None, "t"), "t")
     ready = m.report(m.x, 0, m.result).ready
     assert m.stages() == [Stage.ACTIVE, Stage.RATE, Stage.ACTIVE]
     assert [key_value(m.x, each.scope, each.program.shares[1]) for each in ready] == ["tsa", "tsb"]
@@ -117,27 +117,34 @@ def test_a_key_is_masked_if_personal_data_goes_into_it(key, personal, is_masked)
     inputs[personal]["class"] = "personal"
     workflow = loop({"concurrency": {"key": key, "max": 1}}, "{{ inputs.items }}", inputs=inputs)
     run = Run({"main": workflow}, None, {"items": ["a"], "shop": ""}, "")
-    masked = ClassKeys(TENANT_KEY).sealer(Lock(b"", ())).mark("key", "a")
+    masked = ClassKeys(TENANT_KEY).encryptor(KeyScope(b"", ())).hash_text("key", "a")
     assert run.done[0].result.spawn.keys == {key: [masked if is_masked else "a"]}
 
 
 def test_keys_hold_neither_secrets_nor_the_values_of_an_encrypted_tenant():
-    secret, sealer = "correct-horse-battery", Sealer([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
+    secret, sealer = (
+        "correct-horse-battery",
+        TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12),
+    )
     workflow = loop({"concurrency": {"key": "item", "max": 1}}, [secret])
-    assert Spawned(workflow, Access(None, {"PASS": secret})).result.spawn.keys == {"item": ["[secret PASS]"]}
-    assert Spawned(workflow, Access(sealer, None)).result.spawn.keys == {"item": [sealer.mark("key", secret)]}
+    assert Spawned(workflow, TaskAccess(None, {"PASS": secret})).result.spawn.keys == {
+        "item": ["[secret PASS]"]
+    }
+    assert Spawned(workflow, TaskAccess(sealer, None)).result.spawn.keys == {
+        "item": [sealer.hash_text("key", secret)]
+    }
 
 
 def test_a_debug_bundle_masks_the_keys_and_still_finds_them_by_expression():
-    class Masking(Walk):
-        def text(self, has: Has, text: str) -> str:
+    class Masking(RecordingVisitor):
+        def text(self, has: FieldContent, text: str) -> str:
             return text.upper()
 
     m = Spawned(loop(BY_CUSTOMER))
     m.report(m.x, 0, m.result)
     for holder in (m.result.spawn, m.attempt(m.x, 0).loop):
-        assert Masking().walked(holder).keys == {"item.customer": ["A", "A", "B"]}
-    assert Masking().walked(m.x.scopes[1, (2,)]).item_keys == {"item.customer": "B"}
+        assert Masking().visit(holder).keys == {"item.customer": ["A", "A", "B"]}
+    assert Masking().visit(m.x.scopes[1, (2,)]).item_keys == {"item.customer": "B"}
 
 
 def test_an_item_key_needs_the_new_feature_level():
@@ -162,6 +169,10 @@ def test_item_is_refused_outside_of_a_loop(workflow, place):
 @pytest.mark.parametrize("extent", ["step", "up_to", "to_end"])
 @pytest.mark.parametrize("workflow", [loop(BY_CUSTOMER), COUNTING], ids=["for_each", "while_loop"])
 def test_a_test_run_of_a_step_with_an_item_key_is_valid(workflow, extent):
-    drawing = Drawing(tree_of(json.dumps(workflow).encode()), {})
-    trial = derive(Asked(drawing=drawing, now=lambda: datetime.now(UTC)), workflow["nodes"][-1]["id"], extent)
+    drawing = EditorWorkflow(parse_workflow_json(json.dumps(workflow).encode()), {})
+    trial = derive_test_run(
+        ResolutionContext(workflow=drawing, now=lambda: datetime.now(UTC)),
+        workflow["nodes"][-1]["id"],
+        extent,
+    )
     assert LEVEL_0_23 in [need.level for need in compiled(trial.definition).needs]

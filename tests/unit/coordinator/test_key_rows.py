@@ -7,10 +7,10 @@ from contextlib import closing
 
 import pytest
 
-from node.coordinator.state.key_rows import KeyRow, KeyRows
+from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
-from node.values.marked import classes_text
+from node.values.classified_format import encode_classes
 
 CLASSES = ("payment", "personal")
 PEOPLE = [b"m" + bytes([number]) * 10 for number in range(1, 7)]
@@ -22,17 +22,17 @@ def change(rows, rng, ids):
     if what < 2 or not owners:
         ids.append(rng.randbytes(13))
         follows = rng.choice([b"", *owners])
-        rows.add(ids[-1], KeyRow("t", classes_text(CLASSES), rng.randbytes(16), person, follows=follows))
+        rows.add(ids[-1], KeyRow("t", encode_classes(CLASSES), rng.randbytes(16), person, follows=follows))
     elif what < 4:
         owner = rng.choice(owners)
         ids.append(owner + rng.randbytes(8))
         rows.add(ids[-1], KeyRow("t", subjects=person, feeds=(owner,)))
     elif what == 4:
-        before, gone = parts(rows, ids), rows.reached(rows.about(person))
+        before, gone = parts(rows, ids), rows.reachable_from(rows.ids_for_subject(person))
         for id in gone:
             rows.erase(id, 5.0)
         assert parts(rows, ids) == {key: b"" if key[0] in gone else part for key, part in before.items()}
-        assert rows.about(person) == []
+        assert rows.ids_for_subject(person) == []
     elif what == 5:
         before, owner, name = parts(rows, ids), rng.choice(ids)[:13], rng.choice(CLASSES)
         rows.expire(owner, [name], 5.0)
@@ -48,7 +48,11 @@ def parts(rows, ids):
 
 
 def seen(rows):
-    return rows.page(), rows.page(limit=3), [list(rows.reached(rows.about(each))) for each in PEOPLE]
+    return (
+        rows.page(),
+        rows.page(limit=3),
+        [list(rows.reachable_from(rows.ids_for_subject(each))) for each in PEOPLE],
+    )
 
 
 @pytest.mark.parametrize("seed", range(8))

@@ -6,11 +6,11 @@ import asyncio
 import gc
 
 from node.coordinator.state.state import Execution
+from node.language.messages import RetryPolicy, StepPolicy
 from node.worker.messages import TaskHeartbeat
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan, stopped, waits
 from tests.unit.coordinator.rig import running
 from tests.waiting import until
-from workflow.messages import RetryPolicy, StepPolicy
 
 
 def one_step(**policy):
@@ -59,7 +59,7 @@ async def test_a_silent_attempt_is_stopped_and_its_details_go_to_the_next_one(tm
         await until(lambda: rig.workers.running, every_s=0)
         ((key, frame),) = rig.workers.running.items()
         for _ in range(4):
-            rig.engine.leader.dispatching.heard([TaskHeartbeat(*key, b"\x07")])
+            rig.engine.leader.dispatcher.on_heartbeats([TaskHeartbeat(*key, b"\x07")])
             await asyncio.sleep(0.05)
         assert rig.workers.cancelled == [], "it was heard"
         await until(lambda: rig.workers.cancelled)
@@ -83,7 +83,7 @@ async def test_a_silent_attempt_is_stopped_in_time_beside_one_that_may_be_silent
 
 async def test_heartbeats_of_attempts_that_are_not_out_are_ignored(tmp_path):
     async with running(tmp_path, {"plan": one_step()}) as rig:
-        rig.engine.leader.dispatching.heard([TaskHeartbeat("nobody", 0, (), 1, b"\x07")])
+        rig.engine.leader.dispatcher.on_heartbeats([TaskHeartbeat("nobody", 0, (), 1, b"\x07")])
         assert (await rig.run()).status == "completed"
 
 

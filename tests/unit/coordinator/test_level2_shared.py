@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.views import view_of
+from node.coordinator.leader.reads.views import view_of
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.effects import Accepted
-from node.coordinator.state.journal import Kind
-from node.coordinator.state.keyed import KeyedLimits
+from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage, executions_without_next_step
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.stores import Stores
+from node.language import codec
+from node.language.messages import RetryPolicy, StepPolicy
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, failed, image, make_plan, start, waits
-from workflow import codec
-from workflow.messages import RetryPolicy, StepPolicy
 
 WAIT = make_plan([Seg(effect="wait")], name="wait")
 CHILD = make_plan([Seg(effect="read")], name="child")
@@ -285,7 +285,7 @@ def test_the_child_and_the_parent_name_each_other():
     (step,) = view_of(x, WAIT, lambda key: False, steps=True).steps
     assert step.waits_for == f"child {child.id}"
     assert child.journal[0].text == x.id
-    assert [e.text for e in x.journal if e.kind == Kind.WAITING] == [f"child {child.id}"]
+    assert [e.text for e in x.journal if e.kind == EntryKind.WAITING] == [f"child {child.id}"]
 
 
 def test_a_failed_child_resumes_its_parent_with_the_error():
@@ -442,5 +442,5 @@ def test_a_wait_that_ends_in_time_is_not_touched_by_the_timeout():
 def test_an_accepted_start_is_nobodys_child():
     m = Machine(chain(1))
     fx = m.do(start(chain(1)))
-    assert isinstance(fx.answers[0], Accepted)
+    assert isinstance(fx.answers[0], StartAccepted)
     assert fx.answers[0].execution.parent is None

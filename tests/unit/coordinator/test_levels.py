@@ -8,10 +8,16 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.levels import LEVEL, CommandUnknown, LevelUnknown, check_spoken, outlook
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import (
+    LEVEL,
+    CommandUnknown,
+    LevelUnknown,
+    check_level_supported,
+    level_support,
+)
 from node.coordinator.state.limits import DataLimits, Limits
-from node.coordinator.state.members import Member
 from node.coordinator.state.state import State
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, RequestInvalid
@@ -35,7 +41,7 @@ def machine_of(**levels: int) -> Machine:
     machine.do(token(uses=9))
     for number, (id, level) in enumerate(levels.items()):
         if number:
-            machine.do(c.Admit(HASH, member(id, level=level)))
+            machine.do(c.AdmitMember(HASH, member(id, level=level)))
         machine.do(up_at(id, level))
     return machine
 
@@ -46,22 +52,22 @@ def answer(machine: Machine, command: c.Command) -> object:
 
 def test_what_a_cluster_could_be_is_what_all_its_members_speak():
     members = [member("n1", level=3), member("n2", level=2), member("n3", level=3, up=False)]
-    assert outlook(members) == (2, 3, ("n2",))
-    assert outlook(members[::2]) == (3, 3, ())
-    assert outlook([]) == (1, 1, ())
+    assert level_support(members) == (2, 3, ("n2",))
+    assert level_support(members[::2]) == (3, 3, ())
+    assert level_support([]) == (1, 1, ())
 
 
 def test_a_version_goes_on_with_levels_up_to_its_own():
-    check_spoken(LEVEL)
+    check_level_supported(LEVEL)
     with pytest.raises(LevelUnknown, check=transcribed(LEVEL + 1, LEVEL)):
-        check_spoken(LEVEL + 1)
+        check_level_supported(LEVEL + 1)
 
 
 def test_the_level_rises_only_to_what_every_member_speaks_and_never_falls():
     machine = machine_of(n1=3, n2=2)
     machine.do(c.MemberDown("n2"))
     held = answer(machine, c.RaiseLevel(3))
-    assert isinstance(held, Refused)
+    assert isinstance(held, CommandRefused)
     assert (held.code, "n2" in held.message, machine.state.level) == ("level_held_back", True, 1)
     assert answer(machine, c.RaiseLevel(2)) is None
     assert answer(machine, c.RaiseLevel(1)) is None
@@ -74,20 +80,20 @@ def test_the_level_rises_only_to_what_every_member_speaks_and_never_falls():
 def test_a_node_below_the_level_is_neither_admitted_nor_taken_back():
     machine = machine_of(n1=2, n2=2)
     machine.do(c.RaiseLevel(2))
-    refused = answer(machine, c.Admit(HASH, member("n3", level=1)))
-    assert isinstance(refused, Refused)
+    refused = answer(machine, c.AdmitMember(HASH, member("n3", level=1)))
+    assert isinstance(refused, CommandRefused)
     assert refused.code == "level_too_low"
     assert refused.message == transcribed("n3", "1", "2")
     downgraded = answer(machine, up_at("n2", 1))
-    assert isinstance(downgraded, Refused)
+    assert isinstance(downgraded, CommandRefused)
     assert machine.state.membership.members["n2"].level == 2
     assert machine.state.membership.tokens[HASH].uses_left == 8, "no use of the token was spent"
 
 
 def test_before_the_level_is_raised_a_node_may_go_back_to_the_version_before():
     machine = machine_of(n1=2, n2=2)
-    assert isinstance(answer(machine, up_at("n2", 1)), Member)
-    assert isinstance(answer(machine, c.RaiseLevel(2)), Refused)
+    assert isinstance(answer(machine, up_at("n2", 1)), ClusterMember)
+    assert isinstance(answer(machine, c.RaiseLevel(2)), CommandRefused)
 
 
 # ---- through the coordinator and its stores
@@ -219,7 +225,7 @@ async def test_limits_of_data_are_replicated_once_all_members_know_them(tmp_path
 async def test_a_key_of_classes_waits_until_all_members_can_read_its_row(tmp_path):
     async with running(tmp_path, {}, level=7) as rig:
         with pytest.raises(Conflict, check=transcribed("8")):
-            await rig.engine.put_sealed("default", "classes", "key", b"sealed", instead_of=b"")
+            await rig.engine.put_encrypted("default", "classes", "key", b"sealed", instead_of=b"")
 
 
 class PutLater(c.Command, frozen=True, tag=9999):
@@ -242,7 +248,7 @@ async def test_a_command_that_a_member_does_not_speak_is_refused_with_its_name(t
         )
         with pytest.raises(Conflict, check=transcribed("2", "n1 (0.1.0)")):
             await rig.engine.propose(PutLater())
-        assert not rig.engine.leader.proposing.inbox_commands
+        assert not rig.engine.leader.proposer.inbox_commands
 
 
 # ---- through the leader's control

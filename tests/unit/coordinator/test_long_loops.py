@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.tasks import task_for
-from node.coordinator.leader.views import step_views, view_of
+from node.coordinator.leader.reads.views import step_views, view_of
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import outstanding
-from node.coordinator.state.journal import Kind, expand
-from node.coordinator.state.levels import LEVEL
+from node.coordinator.state.executions.journal import EntryKind, expand
+from node.coordinator.state.feature_levels import LEVEL
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Execution, encode_execution
+from node.language import codec
+from node.language.messages import Spawn, StepPolicy, Usage
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -23,8 +25,6 @@ from tests.unit.coordinator.plans import (
     spawns,
     stopped,
 )
-from workflow import codec
-from workflow.messages import Spawn, StepPolicy, Usage
 
 WRITE = Seg(effect="write", scope=1)
 LETTERS = StepPolicy(on_exhausted="dead_letter")
@@ -126,7 +126,7 @@ def test_a_loop_that_takes_more_of_the_history_than_was_to_be_expected_is_summed
     m.report(x, 0, done(plan, 0))
     m.report(x, 2, done(plan, 2))
     assert x.status == "completed"
-    assert len([e for e in x.journal if e.kind == Kind.DONE]) > 30, "the first items are there in full"
+    assert len([e for e in x.journal if e.kind == EntryKind.DONE]) > 30, "the first items are there in full"
 
 
 def test_loops_inside_of_others_leave_room_for_each_other() -> None:
@@ -173,7 +173,7 @@ def test_a_long_loop_all_of_whose_items_were_dead_letters_goes_on() -> None:
     m.report(x, 0, spawns(plan, 0, ITEMS[:150], at_once=150))
     for item in range(150):
         m.report(x, 1, failed("s1"), path=(item,))
-    m.do(c.RedriveLetters(list(m.state.deadletters.letters)))
+    m.do(c.RedriveDeadLettersCommand(list(m.state.deadletters.letters)))
     for item in range(150):
         m.report(x, 1, done(plan, 1), path=(item,))
     m.report(x, 0, done(plan, 0))
@@ -189,7 +189,7 @@ def test_what_fails_in_such_a_loop_is_in_the_history_with_its_item() -> None:
     m.report(x, 1, stopped(), path=(2,))
     m.report(x, 3, done(PLAN, 3))
     assert x.status == "failed"
-    assert [(e.segment, e.path) for e in x.journal if e.kind == Kind.FAILED] == [(1, (1,)), (0, ())]
+    assert [(e.segment, e.path) for e in x.journal if e.kind == EntryKind.FAILED] == [(1, (1,)), (0, ())]
     assert x.error is not None
     assert x.error.place == "s1[1]"
 
@@ -197,7 +197,7 @@ def test_what_fails_in_such_a_loop_is_in_the_history_with_its_item() -> None:
 def test_a_short_loop_has_each_step_in_the_history() -> None:
     m, x = machine(ITEMS[:3])
     both(m, x, 0)
-    assert [e.segment for e in x.journal if e.kind == Kind.DONE and e.path == (0,)] == [1, 2]
+    assert [e.segment for e in x.journal if e.kind == EntryKind.DONE and e.path == (0,)] == [1, 2]
 
 
 def test_an_item_goes_on_at_the_step_that_is_missing() -> None:

@@ -9,20 +9,20 @@ import pytest
 from msgspec.structs import astuple
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.operations import Terminate
+from node.coordinator.operations import TerminateOperation
 from node.coordinator.run import commands as c
-from node.coordinator.run.marking import marks_of
+from node.coordinator.run.lifecycle.classification import classification_of
 from node.coordinator.state.state import decode_control
 from node.coordinator.state.tables import encode
 from node.errors import Conflict, RequestInvalid
-from node.features.marks.checking import warnings_of
-from node.features.marks.state import PutMarks
-from node.features.marks.ways import FROM_BEFORE, Ways
-from node.worker.messages import Lost
+from node.features.privacy.classification.data_flow import LEGACY_VERSION_WARNING, DataFlowAnalyzer
+from node.features.privacy.classification.state import PutClassification
+from node.features.privacy.classification.validation import classification_warnings
+from node.language.messages import NewDataKey, WorkflowClassification
+from node.worker.messages import AttemptLoss
 from tests.marked import flow, step
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig, raise_level, running, settle
-from workflow.messages import Marks, NewKey
 
 
 class WithMasterKey:
@@ -45,10 +45,12 @@ async def start(rig: Rig, **named: Any) -> None:
         raise view
 
 
-def stored_marks(rig: Rig, id: str) -> Marks | None:
+def stored_marks(rig: Rig, id: str) -> WorkflowClassification | None:
     """As signals and parents find them."""
     state = rig.engine.state
-    return marks_of(state, "default", id, state.definitions[state.workflows[id].versions[-1].plan].plan)
+    return classification_of(
+        state, "default", id, state.definitions[state.workflows[id].versions[-1].plan].plan
+    )
 
 
 async def register_as_before(rig: Rig, id: str, raw: bytes) -> None:
@@ -88,24 +90,27 @@ async def test_a_version_from_before_runs_as_it_did_without_a_master_key(tmp_pat
             await start(rig, workflow_id="w")
             await start(rig, workflow=raw)
             assert stored_marks(rig, "w") is None
-        ways = Ways(rig.engine, "default")
-        followed = await ways.follow(await ways.current("w"))
-        assert (followed.way.classes, warnings_of("w", Marks(), followed)) == ((), [FROM_BEFORE])
+        ways = DataFlowAnalyzer(rig.engine, "default")
+        followed = await ways.analyze(await ways.current_plan("w"))
+        assert (
+            followed.data_flow.classes,
+            classification_warnings("w", WorkflowClassification(), followed),
+        ) == ((), [LEGACY_VERSION_WARNING])
         with pytest.raises(RequestInvalid, check=transcribed()):
             await rig.engine.register_workflow(workflow_id="w", payload=raw)
 
 
 async def test_the_host_of_a_lost_attempt_is_noted_by_kept_marks(tmp_path):
     raw = json.dumps(flow(step("pay", "http", method="POST", url="https://bank.example/{{ inputs.a }}")))
-    marks = Marks(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
+    marks = WorkflowClassification(inputs={"a": ("payment",)}, hosts={"pay": "bank.example"})
     async with cluster(tmp_path, 8) as rig:
-        rig.engine.signalling.sealing = WithMasterKey()
+        rig.engine.signals.encryption = WithMasterKey()
         await rig.engine.register_workflow(workflow_id="w", payload=raw.encode())
-        await rig.engine.propose(PutMarks("default", "w", marks))
-        row = NewKey((1).to_bytes(13, "big"), bytes(16))
+        await rig.engine.propose(PutClassification("default", "w", marks))
+        row = NewDataKey((1).to_bytes(13, "big"), bytes(16))
         await start(rig, workflow_id="w", marks=marks, row=row)
         await settle()
-        rig.workers.finish(rig.workers.seen[0], Lost("runner_died", "gone", True, True))
+        rig.workers.finish(rig.workers.seen[0], AttemptLoss("runner_died", "gone", True, True))
         await settle()
         assert rig.engine.state.key_rows.get(row.id).hosts == ("bank.example",)
 
@@ -116,15 +121,15 @@ async def test_its_marks_count_once_it_is_registered_again_and_for_no_other_work
         for id in ("w", "other"):
             await register_as_before(rig, id, raw)
         await start(rig, workflow_id="w")
-        await rig.engine.operate(f"{1:026x}", Terminate())
+        await rig.engine.operate(f"{1:026x}", TerminateOperation())
         await rig.engine.flush()
         await raise_level(rig.engine, 8)
-        rig.engine.signalling.sealing = WithMasterKey()
+        rig.engine.signals.encryption = WithMasterKey()
         again = await rig.engine.register_workflow(workflow_id="w", payload=raw)
         assert (again.version, stored_marks(rig, "w").steps) == (1, {"s0": ("health",)})
         assert stored_marks(rig, "other") is None
         await start(rig, workflow_id="other")
-        await rig.engine.operate(f"{2:026x}", Terminate())
+        await rig.engine.operate(f"{2:026x}", TerminateOperation())
         await rig.engine.flush()
         _, control = await rig.engine.stores.read_history(lambda history: history.record(f"{2:026x}"))
         assert decode_control(control).marks is not None, "a retry takes its plan from the history"

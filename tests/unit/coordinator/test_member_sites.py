@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.levels import REGIONS_LEVEL
-from node.sites import NOWHERE, Site, site_of
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.sites import NO_SITE, Site, site_of
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.coordinator.plans import Machine
 from tests.unit.coordinator.test_members import HASH, answer, member, refusal, token, up
@@ -19,11 +19,11 @@ def described(site: Site) -> dict[str, object]:
     return {"labels": site.labels(), "slots": 0 if site.is_witness else 4}
 
 
-def joins(id: str, site: Site, hash: bytes = HASH) -> c.Admit:
-    return c.Admit(hash, member(id, level=REGIONS_LEVEL, **described(site)))
+def joins(id: str, site: Site, hash: bytes = HASH) -> c.AdmitMember:
+    return c.AdmitMember(hash, member(id, level=REGIONS_LEVEL, **described(site)))
 
 
-def reports(id: str, site: Site = NOWHERE, **fields: object) -> c.MemberUp:
+def reports(id: str, site: Site = NO_SITE, **fields: object) -> c.MemberUp:
     return msgspec.structs.replace(up(id, **(described(site) | fields)), level=REGIONS_LEVEL)
 
 
@@ -43,10 +43,10 @@ def site_in(machine: Machine, id: str) -> Site:
     ("before", "now", "told"),
     [
         (EU, US, transcribed("eu", "us")),
-        (EU, NOWHERE, transcribed("eu")),
+        (EU, NO_SITE, transcribed("eu")),
         (WITNESS, Site("ap"), transcribed("--role")),
         (Site("ap"), WITNESS, transcribed("--role")),
-        (NOWHERE, WITNESS, transcribed()),
+        (NO_SITE, WITNESS, transcribed()),
     ],
 )
 def test_a_member_that_comes_back_as_another_is_refused_with_what_to_do(
@@ -59,13 +59,13 @@ def test_a_member_that_comes_back_as_another_is_refused_with_what_to_do(
 
 
 def test_a_member_without_a_region_gets_one_and_may_wish_for_another_home():
-    machine = cluster(NOWHERE, EU)
+    machine = cluster(NO_SITE, EU)
     machine.do(reports("n0", US), reports("n1", Site("eu", home="us")))
     assert (site_in(machine, "n0"), site_in(machine, "n1").home) == (US, "us")
 
 
 def test_an_eighth_region_is_refused_at_a_join_without_spending_the_token_and_at_a_report():
-    machine = cluster(NOWHERE, *(Site(f"r{number}") for number in range(7)))
+    machine = cluster(NO_SITE, *(Site(f"r{number}") for number in range(7)))
     assert refusal(machine, joins("new", EU)) == refusal(machine, reports("n0", EU)) == "member_site"
     assert "regions_max=7): r0, r1, r2, r3, r4, r5, r6" in answer(machine, joins("new", EU)).message
     assert refusal(machine, joins("new", EU, hash=b"guessed")) == "token_unknown", "strangers learn no names"
@@ -86,15 +86,17 @@ def test_an_eighth_region_is_refused_at_a_join_without_spending_the_token_and_at
     ],
 )
 def test_what_no_options_stand_for_is_refused(fields: dict[str, object]):
-    machine = cluster(NOWHERE, EU)
-    assert refusal(machine, c.Admit(HASH, member("new", level=REGIONS_LEVEL, **fields))) == "member_site"
+    machine = cluster(NO_SITE, EU)
+    assert (
+        refusal(machine, c.AdmitMember(HASH, member("new", level=REGIONS_LEVEL, **fields))) == "member_site"
+    )
     assert "\x1b" not in answer(machine, reports("n0", **fields)).message
 
 
 def test_below_their_level_these_are_labels_like_any_other_and_a_bad_name_is_shown_to_nobody():
     machine = cluster(EU, EU, level=REGIONS_LEVEL - 1)
     machine.do(reports("n0", US), reports("n1", labels={"=region": "EU\x1b[2J"}))
-    assert (site_in(machine, "n0"), site_in(machine, "n1")) == (US, NOWHERE)
+    assert (site_in(machine, "n0"), site_in(machine, "n1")) == (US, NO_SITE)
 
 
 def test_a_witness_that_is_the_only_member_may_become_a_voter_and_keeps_its_region():

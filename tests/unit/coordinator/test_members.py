@@ -11,9 +11,9 @@ import pytest
 
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.cluster.members import ClusterMember, MembersLimits, secret_hash
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.members import Member, MembersLimits, secret_hash
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
@@ -24,7 +24,7 @@ from tests.unit.coordinator.rig import MemoryLog, running
 HASH = secret_hash(b"secret")
 
 
-def member(id: str = "n2", **fields: object) -> Member:
+def member(id: str = "n2", **fields: object) -> ClusterMember:
     values: dict[str, object] = {
         "address": f"{id}:7400",
         "api_address": f"{id}:7401",
@@ -35,7 +35,7 @@ def member(id: str = "n2", **fields: object) -> Member:
         "labels": {},
         "key": b"key of " + id.encode(),
     }
-    return Member(id=id, **(values | fields))  # type: ignore[arg-type]
+    return ClusterMember(id=id, **(values | fields))  # type: ignore[arg-type]
 
 
 def up(id: str = "n1", **fields: object) -> c.MemberUp:
@@ -57,7 +57,7 @@ def refusal(machine: Machine, command: c.Command, after: float = 0.0) -> str:
     """The code of a refusal that changed nothing."""
     before = image(machine.state)[1:]
     found = answer(machine, command, after=after)
-    assert isinstance(found, Refused), found
+    assert isinstance(found, CommandRefused), found
     assert image(machine.state)[1:] == before
     return found.code
 
@@ -68,18 +68,18 @@ def refusal(machine: Machine, command: c.Command, after: float = 0.0) -> str:
 def test_a_token_lets_as_many_nodes_in_as_it_has_uses():
     machine = Machine()
     machine.do(token(uses=2))
-    joined = answer(machine, c.Admit(HASH, member("n2", up=True, draining=True, joined_at=7.0)))
+    joined = answer(machine, c.AdmitMember(HASH, member("n2", up=True, draining=True, joined_at=7.0)))
     assert joined == member("n2", joined_at=1000.0, token=HASH), "the cluster says when, not the node"
-    assert answer(machine, c.Admit(HASH, member("n3")))
-    assert refusal(machine, c.Admit(HASH, member("n4"))) == "token_used"
+    assert answer(machine, c.AdmitMember(HASH, member("n3")))
+    assert refusal(machine, c.AdmitMember(HASH, member("n4"))) == "token_used"
 
 
 def test_the_same_node_may_ask_again_with_the_token_it_used_up():
     machine = Machine()
     machine.do(token(uses=1))
-    machine.do(c.Admit(HASH, member("n2")))
-    again = answer(machine, c.Admit(HASH, member("n2", address="elsewhere:1")), after=9000.0)
-    assert isinstance(again, Member)
+    machine.do(c.AdmitMember(HASH, member("n2")))
+    again = answer(machine, c.AdmitMember(HASH, member("n2", address="elsewhere:1")), after=9000.0)
+    assert isinstance(again, ClusterMember)
     assert (again.address, again.joined_at) == ("elsewhere:1", 1000.0)
     assert machine.state.membership.tokens[HASH].uses_left == 0
 
@@ -94,24 +94,24 @@ def test_the_same_node_may_ask_again_with_the_token_it_used_up():
 )
 def test_a_node_id_that_is_taken_is_refused_to_another_key_or_token(asks, hash):
     machine = Machine()
-    machine.do(token(uses=5), token(b"another token", uses=5), c.Admit(HASH, member("n2")))
-    assert refusal(machine, c.Admit(hash, asks)) == "member_exists"
+    machine.do(token(uses=5), token(b"another token", uses=5), c.AdmitMember(HASH, member("n2")))
+    assert refusal(machine, c.AdmitMember(hash, asks)) == "member_exists"
 
 
 def test_a_node_without_a_key_cannot_ask_again():
     machine = Machine()
-    machine.do(token(uses=5), c.Admit(HASH, member("n2", key=b"")))
-    assert refusal(machine, c.Admit(HASH, member("n2", key=b""))) == "member_exists"
+    machine.do(token(uses=5), c.AdmitMember(HASH, member("n2", key=b"")))
+    assert refusal(machine, c.AdmitMember(HASH, member("n2", key=b""))) == "member_exists"
 
 
 def test_an_unknown_expired_or_revoked_token_and_one_for_another_role_are_refused():
     machine = Machine()
-    assert refusal(machine, c.Admit(HASH, member())) == "token_unknown"
+    assert refusal(machine, c.AdmitMember(HASH, member())) == "token_unknown"
     machine.do(token(role="worker", expires_at=1100.0))
-    assert refusal(machine, c.Admit(HASH, member(role="voter"))) == "token_role"
-    assert refusal(machine, c.Admit(HASH, member(role="worker")), after=100.0) == "token_expired"
+    assert refusal(machine, c.AdmitMember(HASH, member(role="voter"))) == "token_role"
+    assert refusal(machine, c.AdmitMember(HASH, member(role="worker")), after=100.0) == "token_expired"
     machine.do(c.RevokeToken(HASH))
-    assert refusal(machine, c.Admit(HASH, member(role="worker"))) == "token_unknown"
+    assert refusal(machine, c.AdmitMember(HASH, member(role="worker"))) == "token_unknown"
     assert refusal(machine, c.RevokeToken(HASH)) == "not_found"
 
 
@@ -119,7 +119,7 @@ def test_a_full_cluster_and_a_boastful_member_use_up_no_token():
     machine = Machine()
     limits = Limits(members=MembersLimits(members_max=1, member_bytes_max=400))
     machine.do(c.Configure(limits), up("n1"), token())
-    assert refusal(machine, c.Admit(HASH, member("n2"))) == "overloaded"
+    assert refusal(machine, c.AdmitMember(HASH, member("n2"))) == "overloaded"
     assert refusal(machine, up("n1", labels={"x": "y" * 400})) == "overloaded"
     assert machine.state.membership.tokens[HASH].uses_left == 1
 
@@ -145,9 +145,9 @@ def test_the_first_node_founds_the_cluster_and_others_need_a_token():
 
 def test_a_member_goes_down_and_comes_back_with_what_it_offers_now():
     machine = Machine()
-    machine.do(token(), c.Admit(HASH, member("n2")), c.DrainMember("n2", True))
+    machine.do(token(), c.AdmitMember(HASH, member("n2")), c.DrainMember("n2", True))
     back = answer(machine, c.MemberDown("n2"), up("n2", slots=9, queues=["gpu"]), after=1.0)
-    assert isinstance(back, Member)
+    assert isinstance(back, ClusterMember)
     assert (back.up, back.draining, back.slots, back.queues, back.joined_at) == (
         True,
         True,
@@ -162,9 +162,9 @@ def test_a_member_goes_down_and_comes_back_with_what_it_offers_now():
 
 def test_a_worker_does_not_make_itself_a_voter():
     machine = Machine()
-    machine.do(up("n1"), token(role="worker"), c.Admit(HASH, member("n2", role="worker")))
+    machine.do(up("n1"), token(role="worker"), c.AdmitMember(HASH, member("n2", role="worker")))
     assert refusal(machine, up("n2", role="voter")) == "member_role"
-    assert isinstance(answer(machine, up("n2", role="worker")), Member)
+    assert isinstance(answer(machine, up("n2", role="worker")), ClusterMember)
 
 
 def test_what_changes_nothing_is_not_written_again():
@@ -179,8 +179,8 @@ def test_what_changes_nothing_is_not_written_again():
 
 def test_a_removed_id_never_comes_back():
     machine = Machine()
-    machine.do(up("n1"), token(uses=9), c.Admit(HASH, member("n2")), c.RemoveMember("n2"))
-    assert refusal(machine, c.Admit(HASH, member("n2"))) == "member_removed"
+    machine.do(up("n1"), token(uses=9), c.AdmitMember(HASH, member("n2")), c.RemoveMember("n2"))
+    assert refusal(machine, c.AdmitMember(HASH, member("n2"))) == "member_removed"
     assert refusal(machine, up("n2")) == "member_removed"
     assert answer(machine, c.RemoveMember("n2")) is None, "a repetition is no error"
     machine.do(c.RemoveMember("n1"))
@@ -191,7 +191,7 @@ def test_of_too_many_removed_ids_the_oldest_is_forgotten():
     machine = Machine()
     machine.do(c.Configure(Limits(members=MembersLimits(removed_max=2))), up("n1"), token(uses=9))
     for id in ("c", "a", "b"):
-        machine.do(c.Admit(HASH, member(id)), c.RemoveMember(id), after=1.0)
+        machine.do(c.AdmitMember(HASH, member(id)), c.RemoveMember(id), after=1.0)
     assert set(machine.state.membership.removed) == {"a", "b"}
 
 
@@ -217,8 +217,10 @@ def test_named_clients_are_bounded_in_count_and_bytes():
 
 def full() -> Machine:
     machine = Machine(chain(1))
-    machine.do(up("n1"), token(uses=3), token(b"gone"), c.Admit(HASH, member("n2", labels={"zone": "a"})))
-    machine.do(c.Admit(HASH, member("n3", queues=["q"])), c.RemoveMember("n3"), c.RevokeToken(b"gone"))
+    machine.do(
+        up("n1"), token(uses=3), token(b"gone"), c.AdmitMember(HASH, member("n2", labels={"zone": "a"}))
+    )
+    machine.do(c.AdmitMember(HASH, member("n3", queues=["q"])), c.RemoveMember("n3"), c.RevokeToken(b"gone"))
     machine.do(c.SetNamedClient("a", b"1"), c.SetNamedClient("b", b"2"))
     return machine
 
@@ -234,7 +236,7 @@ async def test_a_store_and_a_snapshot_of_it_keep_all_of_it(tmp_path):
     await flush(1)
     machine.do(c.RemoveMember("n2"), c.DeleteNamedClient("a"), c.RevokeToken(HASH), c.MemberDown("n1"))
     machine.do(c.Configure(Limits(members=MembersLimits(removed_max=1))), token(b"t"))
-    machine.do(c.Admit(b"t", member("n4")), c.RemoveMember("n4"), after=1.0)
+    machine.do(c.AdmitMember(b"t", member("n4")), c.RemoveMember("n4"), after=1.0)
     await flush(2)
     _, chunks = stores.begin_snapshot()
     data = b"".join(chunks)
@@ -370,7 +372,7 @@ async def test_who_does_not_lead_refuses_changes_of_membership(tmp_path):
             id="n1", address="a:1", api_address="a:2", role="voter", version="1", slots=2
         )
         rig.engine.on_raft_event(Deposed())
-        rig.engine._leave_office()
+        rig.engine._stop_leading()
         with pytest.raises(NotLeader):
             await rig.engine.drain_member("n1")
         assert [m.id for m in rig.engine.members()] == ["n1"]

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
-from node.features.queues.questions import GetDemand, GetWork, PauseQueue
-from node.offer import Offer
+from node.features.queues.queries import GetPoolDemand, GetQueueDemand, SetQueuePaused
+from node.language.messages import Resources, ResourceSize, StepPolicy
+from node.language.policies.resources import GIB
+from node.resource_offer import ResourceOffer
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, make_plan
 from tests.unit.coordinator.test_demand import engine_of
-from workflow.messages import Resources, Size, StepPolicy
-from workflow.resources import GIB
 
-SIZE = Size(1000, 3 * GIB)
+SIZE = ResourceSize(1000, 3 * GIB)
 PLANS = {
     "read": make_plan([Seg(effect="read")], name="read"),
     "write": make_plan([Seg(effect="write")], name="write"),
@@ -25,28 +25,28 @@ async def test_writes_are_told_apart_before_any_node_is_preemptible_and_a_paused
     async with cluster_of(tmp_path, PLANS, behave=stays) as cluster:
         await only(cluster, "nobody")
         await cluster.coordinator.start([cluster.request(plan) for plan in ("read", "write", "write")])
-        ask = engine_of(cluster.coordinator).ask
+        ask = engine_of(cluster.coordinator).call_leader
         await asyncio.sleep(1)
-        await ask(GetWork())
+        await ask(GetPoolDemand())
         await asyncio.sleep(1)
-        needs = (await ask(GetWork())).needs
+        needs = (await ask(GetPoolDemand())).needs
         assert [(need.is_steady, need.waiting, need.load) for need in needs] == [(True, 2, 1), (False, 1, 1)]
-        await ask(PauseQueue("default"))
-        assert (await ask(GetWork())).needs == []
+        await ask(SetQueuePaused("default"))
+        assert (await ask(GetPoolDemand())).needs == []
 
 
 @virtual
 async def test_steps_with_resources_count_while_they_wait_and_while_they_run(tmp_path):
     async with cluster_of(tmp_path, PLANS, behave=stays) as cluster:
-        cluster.add_worker("w1", offer=Offer(Size(4000, 8 * GIB)))
+        cluster.add_worker("w1", offer=ResourceOffer(ResourceSize(4000, 8 * GIB)))
         await cluster.admit("w1")
         await cluster.coordinator.start([cluster.request("sized") for _ in range(5)])
         await cluster.until(lambda: len(cluster.workers["w1"].pool.frames) == 2)
-        ask = engine_of(cluster.coordinator).ask
-        work = await ask(GetWork())
+        ask = engine_of(cluster.coordinator).call_leader
+        work = await ask(GetPoolDemand())
         assert [(need.size, need.running, need.waiting, need.load) for need in work.needs] == [
             (SIZE, 2, 3, 3)
         ]
-        assert [room.held for room in work.rooms] == [None, Size(2000, 6 * GIB)]
-        total = (await ask(GetDemand()))[0]
+        assert [room.held for room in work.capacities] == [None, ResourceSize(2000, 6 * GIB)]
+        total = (await ask(GetQueueDemand()))[0]
         assert (total.backlog, total.slots_busy) == (3, 2 * 6 / 8)

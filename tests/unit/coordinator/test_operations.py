@@ -5,10 +5,11 @@ from __future__ import annotations
 import msgspec
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Refused
-from node.coordinator.state.journal import expand
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
+from node.language import codec
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
@@ -22,7 +23,6 @@ from tests.unit.coordinator.plans import (
     spawns,
     waits,
 )
-from workflow import codec
 
 
 def pause(m: Machine, key: str = "k1", id: str = "x"):
@@ -71,7 +71,7 @@ def test_the_leader_is_told_what_not_to_hand_out_and_its_word_frees_the_grant():
     fx = pause(m)
     assert fx.held == [("x", 0, (), 1)]
     assert m.state.granted == {"default": 1}  # it may be running
-    m.do(c.Held("x", 0, (), 1))
+    m.do(c.AttemptWithheld("x", 0, (), 1))
     assert stages(x) == [Stage.HELD]
     assert m.state.granted == {}
     m.do(c.Completed("x", 0, (), 1, done(plan, 0)))  # nobody had it: fenced
@@ -86,7 +86,7 @@ def test_a_hold_that_comes_after_the_resume_hands_the_attempt_out_again():
     m = Machine(plan)
     x = m.start(plan)
     pause(m)
-    fx = m.do(c.Resume("x", "", "", "k2"), c.Held("x", 0, (), 1))
+    fx = m.do(c.Resume("x", "", "", "k2"), c.AttemptWithheld("x", 0, (), 1))
     assert [ready.number for ready in fx.ready] == [1]
     assert stages(x) == [Stage.ACTIVE]
 
@@ -97,7 +97,7 @@ def test_a_hold_that_comes_after_a_cancel_withdraws_the_attempt():
     x = m.start(plan)
     pause(m)
     m.do(c.Cancel("x", ""))
-    m.do(c.Held("x", 0, (), 1))
+    m.do(c.AttemptWithheld("x", 0, (), 1))
     assert x.status == "cancelled"
 
 
@@ -112,7 +112,7 @@ def test_writes_above_the_window_are_held_without_a_grant():
     assert fx.held == [("x", 0, (), 1)]
     assert stages(x) == [Stage.HELD]
     assert m.state.queued == {}
-    m.do(c.Grant([("x", 0, (), 1)]))  # was on the way
+    m.do(c.GrantWrites([("x", 0, (), 1)]))  # was on the way
     assert stages(x) == [Stage.HELD]
     resume(m)
     assert stages(x) == [Stage.QUEUED]
@@ -179,10 +179,10 @@ def test_what_is_not_paused_is_not_resumed():
     plan = chain(1)
     m = Machine(plan)
     m.start(plan)
-    assert resume(m).answers == [Refused("conflict", transcribed("x"))]
+    assert resume(m).answers == [CommandRefused("conflict", transcribed("x"))]
     m.do(c.Cancel("x", ""))
-    assert pause(m).answers == [Refused("conflict", transcribed("x", "cancelled"))]
-    assert pause(m, id="y").answers == [Refused("not_found", transcribed("y"))]
+    assert pause(m).answers == [CommandRefused("conflict", transcribed("x", "cancelled"))]
+    assert pause(m, id="y").answers == [CommandRefused("not_found", transcribed("y"))]
 
 
 def test_who_paused_and_why_is_in_the_history():
@@ -252,7 +252,7 @@ def test_terminating_what_has_ended_is_refused():
     m = Machine(plan)
     m.start(plan)
     terminate(m)
-    assert terminate(m).answers == [Refused("not_found", transcribed("x"))]
+    assert terminate(m).answers == [CommandRefused("not_found", transcribed("x"))]
 
 
 def test_the_executions_that_a_terminated_one_waits_for_end_with_it():

@@ -13,34 +13,36 @@ from msgspec.structs import replace
 
 from node.coordinator.compiler import language_compiler
 from node.coordinator.run import commands as c
-from node.coordinator.run import failures
+from node.coordinator.run.retries import failures
 from node.errors import Conflict
-from node.worker.messages import Lost
-from node.worker.outside_errors import error_result
+from node.language import codec
+from node.language.messages import SegmentResult, StepError, Task
+from node.worker.messages import AttemptLoss
+from node.worker.task_errors import error_result
 from tests.described_packages import acme, add, one_step, querying
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig, running
-from workflow import codec
-from workflow.messages import SegmentResult, StepError, Task
 
 WRITE = one_step("acme.execute", statements=[])
 
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(failures, "_REPEATS", replace(failures._REPEATS, initial_interval_s=0.001))
+    monkeypatch.setattr(
+        failures, "_IN_DOUBT_RETRY_POLICY", replace(failures._IN_DOUBT_RETRY_POLICY, initial_interval_s=0.001)
+    )
 
 
 @asynccontextmanager
 async def cluster(directory: Path, *outcomes: str, level: int = 11) -> AsyncIterator[Rig]:
     left = list(outcomes)
 
-    def behave(task: Task) -> SegmentResult | Lost:
+    def behave(task: Task) -> SegmentResult | AttemptLoss:
         if not left:
             return SegmentResult({0: codec.encode(None)}, (), None, {})
         code, _, kind = left.pop(0).partition(" ")
         return (
-            Lost("runner_died", "gone", True, False)
+            AttemptLoss("runner_died", "gone", True, False)
             if code == "runner_died"
             else error_result(StepError(code, "", "a", type=kind))
         )

@@ -8,27 +8,28 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.scheduler import key_of
-from node.coordinator.replay.source import Source
+from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.replay.source import RecordingSource
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.run import commands as c
-from node.coordinator.run import failures, resolving
-from node.coordinator.run import moves as m
 from node.coordinator.run.apply import apply, outstanding
+from node.coordinator.run.lifecycle import resolution
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.retries import failures
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.breakers import BreakerName
-from node.coordinator.state.deadletters import DeadLetterLimits
-from node.coordinator.state.keyed import KeyedLimits
-from node.coordinator.state.levels import RECORDING_LEVEL
+from node.coordinator.state.executions.deadletters import DeadLetterLimits
+from node.coordinator.state.executions.recordings import encode_recorded_events, parts_of
+from node.coordinator.state.feature_levels import RECORDING_LEVEL
+from node.coordinator.state.flow_control.breakers import BreakerName
+from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.recordings import encode_moves, parts_of
 from node.coordinator.state.state import Stage, encode_execution, scopes_of
 from node.coordinator.state.tables import encode
 from node.features import schema
+from node.language import codec
+from node.language.messages import Concurrency, RateLimit, SegmentResult, StepError, Usage
 from tests.replaying import Witness
 from tests.unit.coordinator.plans import Seg, make_plan, put, retrying, spawns, waits
-from workflow import codec
-from workflow.messages import Concurrency, RateLimit, SegmentResult, StepError, Usage
 
 BREAKER = BreakerName("default", "s", "d").id
 
@@ -137,12 +138,16 @@ def random_commands(rng, world, plans):
     for each in ready * 3:
         key = key_of(each)
         if each.attempt.stage == Stage.QUEUED:
-            yield c.Grant([key])
+            yield c.GrantWrites([key])
             continue
         yield c.Completed(*key, random_report(rng, each), rng.choice([None, None, b"\x01"]), "n1", 9)
     for key in map(key_of, ready[:2]):
         yield rng.choice(
-            [c.Lost(*key, "runner_died", "gone", True), c.Held(*key), c.ParkAttempts(BREAKER, [key])]
+            [
+                c.Lost(*key, "runner_died", "gone", True),
+                c.AttemptWithheld(*key),
+                c.ParkAttempts(BREAKER, [key]),
+            ]
         )
     for key in [timer.key for timer in timers if timer.due <= world.now]:
         yield c.TimerFired(key.id, key.segment, key.path, key.attempt)
@@ -156,9 +161,9 @@ def random_commands(rng, world, plans):
         edited = codec.encode(2.0)
         yield rng.choice(
             [
-                c.RedriveLetters([number], rng.choice([None, edited])),
-                c.PurgeLetters([number]),
-                c.ResolveLetter(number, edited),
+                c.RedriveDeadLettersCommand([number], rng.choice([None, edited])),
+                c.PurgeDeadLettersCommand([number]),
+                c.ResolveDeadLetterCommand(number, edited),
             ]
         )
     for x in rng.sample(list(state.executions.values()), min(len(state.executions), 2)):
@@ -202,28 +207,34 @@ def test_each_state_is_computed_byte_for_byte_whatever_happens(first):
         witness = wander(seed).witness
         seen["states"] += witness.check()
         for _, _, move in [each for moved in witness.moved.values() for each in moved]:
-            seen[type(move.command if isinstance(move, m.Commanded) else move)] += 1
-            seen.update(m.About(each.about) for each in move.taken or ())
+            seen[type(move.command if isinstance(move, m.CommandApplied) else move)] += 1
+            seen.update(m.LookupKind(each.about) for each in move.taken or ())
     assert seen["states"] > 3000
     assert seen.keys() >= {
-        m.Begun,
-        m.Done,
-        m.AsTold,
-        m.Granted,
-        m.LetIn,
-        m.TurnedAway,
+        m.PlainStart,
+        m.SegmentDone,
+        m.JournaledReports,
+        m.WritesGranted,
+        m.SlotAcquired,
+        m.LimitRejected,
         m.ChildEnded,
         m.RulesChanged,
-        m.Image,
-        m.Before,
+        m.RecordSnapshot,
+        m.PriorRecord,
     }
-    elsewhere = {m.About.HOLD, m.About.PROBLEM, m.About.NODE_KIND, m.About.BREAKER, m.About.BREAKPOINT}
+    elsewhere = {
+        m.LookupKind.HOLD,
+        m.LookupKind.PROBLEM,
+        m.LookupKind.NODE_KIND,
+        m.LookupKind.BREAKER,
+        m.LookupKind.BREAKPOINT,
+    }
     elsewhere |= {
-        m.About.CHILD_WRITES,
-        m.About.CHILD_WITHOUT_EFFECTS,
+        m.LookupKind.CHILD_WRITES,
+        m.LookupKind.CHILD_WITHOUT_EFFECTS,
     }  # tests/sim/coordinator/test_payments.py
-    elsewhere.add(m.About.CHILD_ACTIVE_TIME)  # tests/features/releases/test_active_time.py
-    assert seen.keys() >= set(m.About) - elsewhere
+    elsewhere.add(m.LookupKind.CHILD_ACTIVE_TIME)  # tests/features/releases/test_active_time.py
+    assert seen.keys() >= set(m.LookupKind) - elsewhere
 
 
 # ---- the witness
@@ -261,9 +272,9 @@ def test_a_rule_that_skips_what_ran_is_noticed_at_that_event_and_not_at_those_be
     world.finish()
 
     def nothing_is_live(t, x, program, scope, segment, live, *, by_default):
-        resolving.resolved(t, x, program, scope, segment, (), by_default=False)
+        resolution.propagate_resolution(t, x, program, scope, segment, (), by_default=False)
 
-    monkeypatch.setattr(Transition, "resolved", nothing_is_live)
+    monkeypatch.setattr(Transition, "propagate_resolution", nothing_is_live)
     timeline = world.witness.timeline("x")
     assert [event.type for event in timeline.events[4:6]] == ["step_completed", "step_scheduled"]
     assert (timeline.exact_until, timeline.last) == (6, 3)
@@ -287,7 +298,9 @@ def test_a_rule_that_raises_ends_the_timeline(monkeypatch):
 
 def timeline_from(world, parts):
     x = world.ended["x"]
-    timeline = Timeline(Source(encode_execution(x), encode(world.state.definitions[x.plan].plan), b"", parts))
+    timeline = Timeline(
+        RecordingSource(encode_execution(x), encode(world.state.definitions[x.plan].plan), b"", parts)
+    )
     assert timeline.advance(100)
     return timeline
 
@@ -316,7 +329,7 @@ def test_values_that_the_record_has_are_not_in_the_recording_also_after_a_retry(
     world.do(c.Revive("x", encode_execution(world.ended["x"]), "ann", "", ""))
     world.finish()
     [moved] = world.witness.moved.values()
-    kept = encode_moves([move for _, _, move in moved])
+    kept = encode_recorded_events([move for _, _, move in moved])
     assert (b"an input" in kept, b"a result" in kept) == (False, False)
     assert world.witness.check() == 5
 

@@ -15,21 +15,21 @@ from node.coordinator.clock import ClusterClock, SystemClock
 from node.coordinator.replica import Replica
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings, with_limits
-from node.coordinator.state.effects import Finished
-from node.coordinator.state.levels import RECORDING_LEVEL
-from node.coordinator.state.recordings import encode_moves
+from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.recordings import encode_recorded_events
+from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.coordinator.state.state import encode_execution
 from node.coordinator.state.store import history_copy
 from node.coordinator.state.store.copies import begin_copy, install_history, install_live
-from node.coordinator.state.store.history_copy import HistoryCopier, PageRequest, answer_page
+from node.coordinator.state.store.history_copy import HistoryCopier, HistoryPageRequest, serve_page
 from node.coordinator.state.store.recording_rows import ROW_BYTES
-from node.coordinator.state.store.spared import Spared
+from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.store.stores import Stores
 from node.errors import Unavailable
 from node.features import schema
+from node.language.messages import ClassifiedDataUse, NewDataKey, SegmentResult, StepError, Wait
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, chain, done, put, start
-from workflow.messages import Marked, NewKey, SegmentResult, StepError, Wait
 
 PLAN = chain(1)
 DAY_S = 86_400.0
@@ -48,7 +48,7 @@ class Cluster:
 
     def do(self, command, after=0.0):
         for recording, _, move in self.machine.do(command, after=after).moves:
-            self.moves.setdefault(recording, []).append(encode_moves(move))
+            self.moves.setdefault(recording, []).append(encode_recorded_events(move))
 
     def start(self, id):
         self.do(start(PLAN, id))
@@ -98,7 +98,7 @@ class Voter:
     def reseal(self, x):
         """As the command of features/marks leaves it."""
         ended = replace(x, recording=0, moves=0), self.replica.state.definitions[x.plan]
-        self.stores.add_ended([Finished(*ended, self.cluster.machine.now, x.recording)])
+        self.stores.add_ended([FinishedExecution(*ended, self.cluster.machine.now, x.recording)])
 
     async def install(self, source):
         index, chunks = (await source.flush()).replica.begin_snapshot()
@@ -106,14 +106,14 @@ class Voter:
         return self
 
     async def page(self, request):
-        answer = await answer_page(request, self.stores, self.settings)
+        answer = await serve_page(request, self.stores, self.settings)
         self.sizes.append(len(answer))
         return answer
 
     async def copy(self, fetch, pages=1000):
         copier = HistoryCopier(self.stores, fetch, self.settings, now=lambda: self.cluster.machine.now)
         for _ in range(pages):
-            if not self.stores.is_whole:
+            if not self.stores.is_complete:
                 await copier.copy_next()
         return self
 
@@ -265,12 +265,17 @@ async def test_a_damaged_part_ends_its_recording_and_nothing_else(cluster):
 
 async def test_keys_and_subjects_that_a_report_brings_are_not_recorded(cluster):
     x = cluster.start("x")
-    key = NewKey(b"i" * 13, b"the seed", b"a subject")
+    key = NewDataKey(b"i" * 13, b"the seed", b"a subject")
     wait = Wait(0, "child", name="inner", data=b"\x80", key=key)
     cluster.end(
         x,
         SegmentResult(
-            {}, (), None, {}, wait=wait, marked=Marked(items=[(b"", b"a subject")], seed=b"the seed")
+            {},
+            (),
+            None,
+            {},
+            wait=wait,
+            marked=ClassifiedDataUse(items=[(b"", b"a subject")], seed=b"the seed"),
         ),
     )
     recorded = b"".join(cluster.moves[x.recording])
@@ -283,7 +288,7 @@ async def test_keys_and_subjects_that_a_report_brings_are_not_recorded(cluster):
 async def test_a_recording_goes_a_week_after_its_end_also_under_a_hold_and_never_while_live(cluster):
     live, slow, quick = cluster.start("live"), cluster.start("slow"), cluster.end(cluster.start("quick"))
     voter = await cluster.voter("a").flush()
-    voter.stores.spared = lambda: Spared(frozenset(["quick"]))
+    voter.stores.exemptions = lambda: RetentionExemptions(frozenset(["quick"]))
     cluster.wait(7 * DAY_S - 2)
     cluster.end(slow)
     assert await (await voter.flush()).has_all(quick)
@@ -372,7 +377,7 @@ async def test_a_backup_has_no_recording_and_what_was_live_goes_on_without(clust
         install_history(cluster.directory / "b", copy.history_frames(), copy.index)
     cluster.end(x)
     restored = await cluster.voter("b").flush()
-    assert restored.stores.is_whole
+    assert restored.stores.is_complete
     assert (await restored.moves(x), restored.bytes_kept()) == ([], 0)
     new = cluster.end(cluster.start("new"))
     assert await (await restored.flush()).has_all(new)
@@ -449,7 +454,7 @@ async def test_a_new_voter_gets_ended_and_live_recordings_in_pages_and_goes_on_a
         with pytest.raises(Unavailable, check=transcribed()):
             await late.moves(live)
         with pytest.raises(Unavailable, check=transcribed()):
-            await late.page(history_copy._encode(PageRequest(0, 0.0, 9)))
+            await late.page(history_copy._encode(HistoryPageRequest(0, 0.0, 9)))
         cluster.signal(live)
         await source.flush()
         await (await late.flush()).copy(source.page, 1)
@@ -522,7 +527,7 @@ async def test_a_source_of_the_release_before_has_no_recordings_and_leaves_the_h
         return await source.page(history_copy._encode(msgspec.msgpack.decode(request)[:5]))
 
     late = await (await cluster.voter("late").install(source)).copy(as_before)
-    assert (late.stores.is_whole, await late.moves(x)) == (True, [])
+    assert (late.stores.is_complete, await late.moves(x)) == (True, [])
 
 
 async def test_a_gap_that_is_given_up_makes_the_answer_final(cluster):
@@ -530,4 +535,4 @@ async def test_a_gap_that_is_given_up_makes_the_answer_final(cluster):
     late = await cluster.voter("late").install(cluster.voter("source"))
     await late.stores.close_gap()
     assert await late.moves(x) == []
-    assert cluster.voter("late").stores.is_whole
+    assert cluster.voter("late").stores.is_complete

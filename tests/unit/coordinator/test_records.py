@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.state.effects import Recorded
+from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.store.copies import begin_copy, install_history
 from node.coordinator.state.store.stores import Stores
 from tests.unit.coordinator.test_history_copy import copy_all, opened, source
@@ -12,8 +12,8 @@ from tests.unit.coordinator.test_history_copy import copy_all, opened, source
 
 def line(
     number: int, *, owner: str = "schedules/default/s", at: float = 1000.0, row: bytes = b"x"
-) -> Recorded:
-    return Recorded(owner, number * 10, number, at, row)
+) -> FeatureRecord:
+    return FeatureRecord(owner, number * 10, number, at, row)
 
 
 async def lines(stores: Stores, **wanted: int) -> list[tuple[int, bytes]]:
@@ -80,7 +80,7 @@ async def test_they_are_forgotten_with_executions(tmp_path, settings):
 async def test_old_lines_are_forgotten_also_where_nothing_was_executed_since(tmp_path):
     async with source(tmp_path, history_keep_s=100.0) as origin:
         old = line(1, owner="schedules/default/z", at=origin.machine.now - 200.0)
-        fresh = [Recorded("schedules/default/a", n, 1, origin.machine.now, b"x") for n in range(5_000)]
+        fresh = [FeatureRecord("schedules/default/a", n, 1, origin.machine.now, b"x") for n in range(5_000)]
         origin.stores.add_recorded([old, *fresh])
         await origin.flush()
         assert await origin.stores.recorded(old.owner, below=1 << 60, limit=1) == []

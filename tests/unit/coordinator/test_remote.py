@@ -8,11 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from node.coordinator.engine import TERMINAL
-from node.coordinator.leader import remote as remote_module
-from node.coordinator.leader import sink as sink_module
+from node.coordinator.leader.workers import remote_workers as remote_module
+from node.coordinator.leader.workers import session_sink as sink_module
+from node.language.messages import StepPolicy
 from node.worker import agent as agent_module
-from node.worker.messages import Lost
-from node.worker.session import (
+from node.worker.messages import AttemptLoss
+from node.worker.task_protocol import (
     CancelAttempts,
     Heartbeat,
     HeartbeatTaken,
@@ -27,7 +28,6 @@ from node.worker.session import (
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, make_plan, retrying
-from workflow.messages import StepPolicy
 
 READ = make_plan([Seg(effect="read")], name="read")
 WRITE = make_plan([Seg(effect="write")], name="write")
@@ -99,7 +99,7 @@ async def test_a_worker_that_has_more_runners_now_gets_more_ahead_and_the_state_
 async def test_a_member_is_up_in_the_log_before_it_gets_its_first_task(tmp_path):
     async with cluster_of(tmp_path, PLANS) as cluster:
         await only(cluster, "v1")
-        cluster.nodes["v1"].agent.use(None)
+        cluster.nodes["v1"].agent.set_pool(None)
         id = await cluster.start("read")
         worker = cluster.add_worker("w1")
         await asyncio.sleep(1)
@@ -127,7 +127,7 @@ async def test_outcomes_are_kept_until_they_are_committed(tmp_path):
         cluster.isolated = False
         cluster._commit()
         assert (await cluster.ended(id)).status == "completed"
-        await asyncio.wait_for(worker.agent.wait_nothing_owed(), 1)
+        await asyncio.wait_for(worker.agent.wait_all_acknowledged(), 1)
 
 
 @virtual
@@ -249,7 +249,7 @@ async def test_a_worker_that_returns_after_it_was_given_up_is_told_to_stop_what_
         pool = cluster.workers["w2"].pool
         pool.finish(next(iter(pool.frames)), done(READ, 0))
         assert (await cluster.ended(id)).status == "completed"
-        await asyncio.wait_for(worker.agent.wait_nothing_owed(), 10)
+        await asyncio.wait_for(worker.agent.wait_all_acknowledged(), 10)
 
 
 @virtual
@@ -428,7 +428,7 @@ async def test_a_worker_whose_pool_is_full_gives_tasks_back(tmp_path):
         pool.full = True
         id = await cluster.start("write")
         await cluster.until(lambda: cluster.net.sent(Outcomes))
-        assert cluster.net.sent(Outcomes)[0].outcomes[0].lost == Lost(
+        assert cluster.net.sent(Outcomes)[0].outcomes[0].lost == AttemptLoss(
             "not_taken", "the pool is full", False, False
         )
         pool.full = False
@@ -521,7 +521,7 @@ async def test_a_worker_that_is_alone_takes_no_writes(tmp_path):
         cluster.net.deaf.add(("w1", "v1"))
         await asyncio.sleep(1.8)
         agent, pool = cluster.workers["w1"].agent, cluster.workers["w1"].pool
-        assert agent.is_alone
+        assert agent.is_lease_expired
         await cluster.start("read")
         await cluster.start("write")
         await asyncio.sleep(0.1)
@@ -571,16 +571,16 @@ async def test_a_pause_of_the_leader_costs_no_worker_its_write(tmp_path):
         await cluster.start("write")
         worker = cluster.workers["w1"]
         await cluster.until(lambda: worker.pool.frames)
-        sent_at = worker.agent._answered
-        await cluster.until(lambda: worker.agent._answered > sent_at)
-        resumes_at = worker.agent._answered + 1.42
-        remote, links, held = cluster.remote, cluster.nodes["v1"].port._links, []
+        sent_at = worker.agent._confirmed_at
+        await cluster.until(lambda: worker.agent._confirmed_at > sent_at)
+        resumes_at = worker.agent._confirmed_at + 1.42
+        remote, links, held = cluster.remote, cluster.nodes["v1"].port._transport, []
         deliver = links.on_frames
         links.on_frames = lambda peer, frames: held.append((peer, frames))
         remote._tick.cancel()
         await asyncio.sleep(resumes_at - loop.time())
         links.on_frames = deliver
-        remote._look()  # timers that are due go before what the reading task has to say
+        remote._on_tick()  # timers that are due go before what the reading task has to say
         for peer, frames in held:
             deliver(peer, frames)
         await asyncio.sleep(0.5)
@@ -659,7 +659,7 @@ async def test_a_node_that_speaks_for_another_or_of_an_old_term_is_not_followed(
 @pytest.mark.parametrize("count", [0, 1])
 def test_a_receipt_tells_once_when_all_is_settled(count):
     told = []
-    receipt = remote_module.Receipt(lambda: told.append(1))
+    receipt = remote_module.CommitReceipt(lambda: told.append(1))
     for _ in range(count):
         receipt.add()
     receipt.settle()

@@ -6,11 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from node.caller import Caller
+from node.coordinator.state.auth.change_requests import (
+    EXPIRED,
+    ChangeRequest,
+    ChangeRequests,
+    RequestLimits,
+    RequiredApproval,
+)
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.requests import EXPIRED, Asked, Request, RequestLimits, Requests
 from tests.transcripts import transcribed
 
-ASKED = Request(
+ASKED = ChangeRequest(
     "putValue",
     "PUT /v1/kv/a",
     "application/json",
@@ -18,19 +24,19 @@ ASKED = Request(
     Caller("jwt:art", "acme", "author", "jwt"),
     "the tenant",
     "",
-    (Asked("all", 1, "finance"),),
+    (RequiredApproval("all", 1, "finance"),),
     "k0",
     at=0.0,
     until=100.0,
 )
 
 
-def request(number: int, at: float = 0.0) -> Request:
+def request(number: int, at: float = 0.0) -> ChangeRequest:
     return replace(ASKED, key=f"k{number}", at=at, until=at + 100.0)
 
 
 def test_so_many_may_wait_until_their_time_is_over() -> None:
-    requests, limits = Requests(), RequestLimits(waiting_max=2)
+    requests, limits = ChangeRequests(), RequestLimits(waiting_max=2)
     assert [requests.add("acme", request(number), limits) for number in (1, 2)] == [1, 2]
     with pytest.raises(Refusal, check=transcribed("2")) as refused:
         requests.add("acme", request(3, at=99.9), limits)
@@ -41,7 +47,7 @@ def test_so_many_may_wait_until_their_time_is_over() -> None:
 
 
 def test_their_bodies_have_a_bound() -> None:
-    requests, limits = Requests(), RequestLimits(waiting_bytes_max=10)
+    requests, limits = ChangeRequests(), RequestLimits(waiting_bytes_max=10)
     for number in (1, 2):
         requests.add("acme", request(number), limits)
     with pytest.raises(Refusal, check=transcribed("10")) as refused:
@@ -50,15 +56,15 @@ def test_their_bodies_have_a_bound() -> None:
 
 
 def test_one_that_has_ended_stays_until_its_keys_are_forgotten() -> None:
-    requests, limits = Requests(), RequestLimits(ended_kept=1)
-    requests.add("acme", replace(request(0), sealed=b"names its row"), limits)
+    requests, limits = ChangeRequests(), RequestLimits(ended_kept=1)
+    requests.add("acme", replace(request(0), encrypted_body=b"names its row"), limits)
     for number in (1, 2):
         requests.add("acme", request(number, at=number * 100.0), limits)
     assert [number for _, number in requests] == [1, 3]
 
 
 def test_the_oldest_that_have_ended_make_room() -> None:
-    requests, limits = Requests(), RequestLimits(ended_kept=2)
+    requests, limits = ChangeRequests(), RequestLimits(ended_kept=2)
     for number in range(5):
         requests.add("acme", request(number, at=number * 100.0), limits)
     assert [number for _, number in requests] == [4, 5]

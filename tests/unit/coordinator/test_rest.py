@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.worker.session import Heartbeat, HeartbeatTaken
+from node.worker.task_protocol import Heartbeat, HeartbeatTaken
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, make_plan
 
@@ -68,7 +68,7 @@ async def test_a_pause_of_the_leader_between_two_calm_looks_loses_nobody(tmp_pat
     """What the worker said meanwhile is read after the look that was due."""
     async with cluster_of(tmp_path, PLANS, workers=("w1",)) as cluster:
         await rest(cluster, 0.5)
-        remote = cluster.remote._remotes["w1"]
+        remote = cluster.remote._sessions["w1"]
         remote.heard_at -= 1.1
         await asyncio.sleep(3)
         assert cluster.remote.lost_total == 0

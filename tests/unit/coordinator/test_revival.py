@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from node.coordinator.leader.tasks import task_for
+from node.coordinator.leader.workers.task_builder import task_for
 from node.coordinator.run import commands as c
-from node.coordinator.run.operations import forked
-from node.coordinator.state.effects import Accepted, Ready, Refused
-from node.coordinator.state.journal import expand
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.state.effects import CommandRefused, ReadyAttempt, StartAccepted
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.state import Stage, encode_execution
+from node.language import codec
+from node.language.messages import TRY_BITS, Concurrency, SegmentResult, StepPolicy
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
@@ -23,8 +25,6 @@ from tests.unit.coordinator.plans import (
     spawns,
     waits,
 )
-from workflow import codec
-from workflow.messages import TRY_BITS, Concurrency, SegmentResult, StepPolicy
 
 SECOND = 1 + (1 << TRY_BITS)
 
@@ -46,7 +46,7 @@ def skip(m: Machine, step: int, value: bytes = b"\x09", *, path=(), key: str = "
 
 def fork(m: Machine, x, step: str, *, id: str = "y", key: str | None = None, **more):
     program = m.state.definitions[x.plan].program
-    made = forked(x, program, step, id=id, **({"inputs": None, "results": {}} | more))
+    made = build_fork(x, program, step, id=id, **({"inputs": None, "results": {}} | more))
     if isinstance(made, str):
         return made
     return m.do(c.Fork(id, encode_execution(made), step, x.tenant, "ann", "why", key)).answers[0]
@@ -73,7 +73,7 @@ def test_a_retry_runs_the_failed_step_again_and_keeps_what_was_done():
     attempt = m.attempt(again, 1)
     assert (attempt.number, attempt.failures) == (SECOND, 0)  # attempts count anew
     program = m.state.definitions[again.plan].program
-    key = task_for(Ready(again, again, attempt, attempt.number, program), None).idempotency_key
+    key = task_for(ReadyAttempt(again, again, attempt, attempt.number, program), None).idempotency_key
     assert key == "x:s1:g1"
     m.do(c.Completed("x", 1, (), 2, done(plan, 1)))  # the first life's
     assert m.fx.dropped == 1
@@ -167,7 +167,7 @@ def test_a_repeated_retry_changes_nothing_and_another_one_is_refused():
     record = encode_execution(x)
     assert m.do(c.Revive("x", record, "", "", "r1")).answers == [again]
     assert encode_execution(again) == before
-    assert m.do(c.Revive("x", record, "", "", "r2")).answers == [Refused("conflict", transcribed("x"))]
+    assert m.do(c.Revive("x", record, "", "", "r2")).answers == [CommandRefused("conflict", transcribed("x"))]
 
 
 def test_a_retry_without_its_definition_is_refused_and_works_when_it_is_sent_along():
@@ -199,7 +199,7 @@ def test_a_waiting_step_is_skipped_with_a_value(kind):
         m.report(x, 0, failed("s0"))
     elif kind == "held":
         m.do(c.Pause("x", "", "", "p"))
-        m.do(c.Held("x", 0, (), 1))
+        m.do(c.AttemptWithheld("x", 0, (), 1))
     assert skip(m, 0, b"\x09") is x
     assert x.outputs == {0: b"\x09"}
     assert opened(x) == [1]
@@ -210,7 +210,7 @@ def test_a_waiting_step_is_skipped_with_a_value(kind):
 
 
 def test_a_skipped_step_of_a_child_cancels_the_child():
-    from workflow import codec
+    from node.language import codec
 
     wait, child_plan = chain(1, effect="wait"), make_plan([Seg(effect="write")], name="child")
     m = Machine(wait, child_plan)
@@ -252,7 +252,7 @@ def test_what_cannot_be_skipped_says_why():
 
     def why(step, path=()):
         answer = skip(m, step, path=path)
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, CommandRefused)
         assert answer.code == "conflict"
         return answer.message
 
@@ -309,7 +309,7 @@ def test_a_fork_takes_over_what_was_before_the_step():
     m.report(x, 0, done(plan, 0))
     m.report(x, 1, done(plan, 1))
     answer = fork(m, x, "s2")
-    assert isinstance(answer, Accepted)
+    assert isinstance(answer, StartAccepted)
     y = answer.execution
     assert opened(y) == [2, 3]  # s3 had not ended: it runs here too
     assert (y.outputs, y.context, y.origin) == ({0: b"\x01", 1: b"\x01"}, x.context, "x")

@@ -10,24 +10,24 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from node.authorization.evaluator import CLUSTER, SOME, TENANT, PolicyEvaluator, PolicyResource
+from node.authorization.permissions import Permission
+from node.authorization.policies import GRANTS_RULE, PolicyApprovalRequirement
 from node.caller import Caller, acting_as
 from node.coordinator.clock import ClusterClock
-from node.coordinator.leader.logins import Login
-from node.coordinator.leader.rights import Rights
-from node.coordinator.leader.sight import REMEMBER_S
+from node.coordinator.leader.security.authorization_context import DECISION_TTL_S
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.coordinator.leader.security.login_cache import LoginClaims
+from node.coordinator.state.auth.rbac import ALL, PolicyText, RightsLimits, TemporaryGrant
 from node.coordinator.state.refusal import Refusal
-from node.coordinator.state.rights import ALL, Grant, RightsLimits, RuleText
 from node.coordinator.state.state import State
 from node.errors import AgreementNeeded, Forbidden, NotFound
-from node.rights.judge import CLUSTER, SOME, TENANT, Judge, Thing
-from node.rights.permissions import Permission
-from node.rights.rules import GRANTS_RULE, Agreement
 from tests.transcripts import transcribed
 
 ANN = Caller(
     "jwt:ann", "acme", "viewer", "jwt", "10.1.2.3", groups=("support",), login_at=1000.0, asks="look"
 )
-REFUND = Thing("Workflow", "refund")
+REFUND = PolicyResource("Workflow", "refund")
 
 
 class Clock:
@@ -51,7 +51,7 @@ class Replica:
         self.state = State()
         self.cluster_clock = ClusterClock(self.clock)
         self.cluster_clock.start(0.0)
-        self.rights = Rights(lambda: self.state, self.clock, self.cluster_clock)
+        self.authorizer = Authorizer(lambda: self.state, self.clock, self.cluster_clock)
 
     def put(self, text: str, tenant: str = "acme") -> None:
         known = self.state.rights.texts.get(tenant)
@@ -61,11 +61,11 @@ class Replica:
         self, id: str, role: str, *workflows: str, who: str = "ann", for_s: float = 60.0, tenant: str = "acme"
     ) -> None:
         now = self.cluster_clock.now()
-        row = Grant(who, role, now + for_s, "", now, "", workflows)
+        row = TemporaryGrant(who, role, now + for_s, "", now, "", workflows)
         self.state.rights.grant(tenant, id, row, now, RightsLimits())
 
-    def answer(self, permission: Permission, thing: Thing = TENANT, caller: Caller = ANN) -> str:
-        return self.rights.verdict(caller, permission, thing).answer
+    def answer(self, permission: Permission, thing: PolicyResource = TENANT, caller: Caller = ANN) -> str:
+        return self.authorizer.verdict(caller, permission, thing).answer
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def replica() -> Replica:
 
 
 def test_rules_and_grants_are_given_to_their_tenant_and_those_of_all_to_each(replica: Replica) -> None:
-    given = replica.rights.are_given
+    given = replica.authorizer.has_rules_or_grants
     assert not given("acme")
     replica.put("permit (principal, action, resource);")
     assert (given("acme"), given("other")) == (True, False)
@@ -103,7 +103,7 @@ def test_a_role_for_a_time_counts_until_its_end_and_no_longer(replica: Replica, 
 
 def test_a_yes_is_known_at_once_for_as_long_as_it_holds_and_to_nobody_else(replica: Replica) -> None:
     def is_known(caller: Caller = ANN) -> bool:
-        return replica.rights.is_known_to_permit(caller, "executions:start", ("Workflow", "refund"))
+        return replica.authorizer.is_known_to_permit(caller, "executions:start", ("Workflow", "refund"))
 
     replica.grant("g1", "operator", for_s=10.0)
     assert not is_known()
@@ -125,7 +125,7 @@ def test_until_a_leader_has_told_the_time_a_role_ends_by_the_wall_clock_and_that
     given_at = replica.cluster_clock.now()
     replica.clock.now += 3600
     restarted = ClusterClock(replica.clock)
-    replica.rights = Rights(lambda: replica.state, replica.clock, restarted)
+    replica.authorizer = Authorizer(lambda: replica.state, replica.clock, restarted)
     assert replica.answer(Permission.ACCESS) == "no"
     restarted.observe(given_at + 1)
     assert replica.answer(Permission.ACCESS) == "yes"
@@ -134,17 +134,17 @@ def test_until_a_leader_has_told_the_time_a_role_ends_by_the_wall_clock_and_that
 def test_a_role_that_is_taken_back_is_over_at_once(replica: Replica) -> None:
     replica.grant("g1", "operator")
     assert replica.answer(Permission.OPERATE) == "yes"
-    replica.state.rights.take_back("acme", "g1")
+    replica.state.rights.revoke_grant("acme", "g1")
     assert replica.answer(Permission.OPERATE) == "no"
 
 
 def test_a_role_for_some_workflows_counts_for_these_alone(replica: Replica) -> None:
     replica.grant("g1", "author", "refund", who="group:support")
     assert replica.answer(Permission.WRITE, REFUND) == "yes"
-    assert replica.answer(Permission.WRITE, Thing("Workflow", "payroll")) == "no"
+    assert replica.answer(Permission.WRITE, PolicyResource("Workflow", "payroll")) == "no"
     assert replica.answer(Permission.WRITE) == "no"
-    assert replica.answer(Permission.WRITE, Thing("Secret", "refund")) == "no"
-    assert [id for id, _ in replica.rights.grants_of(ANN, REFUND)] == ["g1"]
+    assert replica.answer(Permission.WRITE, PolicyResource("Secret", "refund")) == "no"
+    assert [id for id, _ in replica.authorizer.grants_of(ANN, REFUND)] == ["g1"]
 
 
 def test_a_lower_role_takes_nothing_away(replica: Replica) -> None:
@@ -160,7 +160,7 @@ def test_a_lower_role_takes_nothing_away(replica: Replica) -> None:
     [
         ("context.login_age > 10", 11.0),
         ("context.login_age >= 10", 10.0),
-        ("context.login_age > 2 * 5", REMEMBER_S + 6),
+        ("context.login_age > 2 * 5", DECISION_TTL_S + 6),
     ],
 )
 def test_a_decision_is_remembered_until_something_changes_or_its_time_is_over(
@@ -181,10 +181,14 @@ def test_workflows_that_no_rule_names_cost_one_decision_together(
 ) -> None:
     replica.put('forbid (principal, action, resource) when { resource in [Workflow::"w7", Workflow::"w9"] };')
     replica.grant("g1", "admin", "w8")
-    decide, asked = Judge.decide, []
-    monkeypatch.setattr(Judge, "decide", lambda *given: asked.append(given[4].name) or decide(*given))
+    decide, asked = PolicyEvaluator.decide, []
+    monkeypatch.setattr(
+        PolicyEvaluator, "decide", lambda *given: asked.append(given[4].name) or decide(*given)
+    )
     for permission, expected in ((Permission.READ, 998), (Permission.WRITE, 1)):
-        found = [replica.answer(permission, Thing("Workflow", f"w{number}")) for number in range(1000)]
+        found = [
+            replica.answer(permission, PolicyResource("Workflow", f"w{number}")) for number in range(1000)
+        ]
         assert (found.count("yes"), found[7:10]) == (expected, ["no", "yes", "no"])
     assert len(asked) == 8
 
@@ -196,9 +200,9 @@ def test_what_a_guest_may_do_is_told_by_few_decisions_however_many_rules_there_a
         'permit (principal in Group::"%s", action == Action::"executions:read", resource == Workflow::"w%d");'
     )
     replica.put("".join(rule % ("support" if number == 250 else "other", number) for number in range(300)))
-    decide, asked = Judge.decide, []
-    monkeypatch.setattr(Judge, "decide", lambda *given: asked.append(given[4]) or decide(*given))
-    assert replica.rights.permitted(replace(ANN, role="guest")) == ["open", "look", "executions:read"]
+    decide, asked = PolicyEvaluator.decide, []
+    monkeypatch.setattr(PolicyEvaluator, "decide", lambda *given: asked.append(given[4]) or decide(*given))
+    assert replica.authorizer.permitted(replace(ANN, role="guest")) == ["open", "look", "executions:read"]
     assert len(asked) < 20
 
 
@@ -209,8 +213,8 @@ def test_who_is_permitted_something_by_one_of_many_rules_is_told_so(replica: Rep
     )
     replica.put("".join(rule % (n, condition % ("support" if n == 90 else "other")) for n in range(100)))
     replica.grant("g1", "viewer", *(f"v{number}" for number in range(30)))
-    assert Permission.START in replica.rights.permitted(ANN)
-    assert Permission.OPERATE not in replica.rights.permitted(ANN)
+    assert Permission.START in replica.authorizer.permitted(ANN)
+    assert Permission.OPERATE not in replica.authorizer.permitted(ANN)
     assert replica.answer(Permission.START, SOME) == "yes"
 
 
@@ -246,26 +250,26 @@ def test_what_is_decided_for_many_workflows_at_once_is_what_cedar_says_of_each(
     rules: list[tuple[str, ...]],
 ) -> None:
     text = "".join("{} (principal {}, action {}, resource {};".format(*rule) for rule in rules)
-    replica, judge = Replica(), Judge([text])
+    replica, judge = Replica(), PolicyEvaluator([text])
     replica.put(text)
     for permission, name in product((Permission.READ, Permission.START, Permission.WRITE), "abcd"):
-        thing = Thing("Workflow", name)
-        assert replica.rights.verdict(ANN, permission, thing) == judge.decide(
+        thing = PolicyResource("Workflow", name)
+        assert replica.authorizer.verdict(ANN, permission, thing) == judge.decide(
             ANN, ANN.role, permission, thing, 1000.0
         )
 
 
 def test_grants_that_are_over_leave_a_tenant_as_one_without_any(replica: Replica) -> None:
     replica.grant("g1", "admin", for_s=10.0)
-    assert replica.rights.are_given("acme")
+    assert replica.authorizer.has_rules_or_grants("acme")
     replica.clock.now += 10.0
-    assert not replica.rights.are_given("acme")
+    assert not replica.authorizer.has_rules_or_grants("acme")
 
 
 def with_rules(text: str) -> State:
     """As a snapshot brings it, or a restart."""
     state = State()
-    state.rights.texts.load([("acme", RuleText(text, 1, 0.0, "jwt:ada"))])
+    state.rights.texts.load([("acme", PolicyText(text, 1, 0.0, "jwt:ada"))])
     return state
 
 
@@ -286,7 +290,7 @@ def test_what_may_not_be_read_is_not_there_and_the_rest_says_who_forbids_it(repl
     def refusal(asks: Permission, workflow: str) -> BaseException | None:
         with acting_as(replace(ANN, asks=str(asks))):
             try:
-                replica.rights.check_workflow(workflow)
+                replica.authorizer.check_workflow(workflow)
             except (NotFound, Forbidden, AgreementNeeded) as error:
                 return error
         return None
@@ -298,7 +302,7 @@ def test_what_may_not_be_read_is_not_there_and_the_rest_says_who_forbids_it(repl
     held = refusal(Permission.WRITE, "refund")
     assert isinstance(held, AgreementNeeded)
     assert tuple(held.rules) == ("door",)
-    replica.rights.check_workflow("payroll")  # the node's own work
+    replica.authorizer.check_workflow("payroll")  # the node's own work
 
 
 def test_what_a_call_does_besides_needs_no_permit_and_may_meet_no_forbid(replica: Replica) -> None:
@@ -306,24 +310,26 @@ def test_what_a_call_does_besides_needs_no_permit_and_may_meet_no_forbid(replica
         '@id("wall") forbid (principal, action == Action::"executions:start", resource == Workflow::"payout");'
     )
     with acting_as(replace(ANN, asks="executions:operate")):
-        replica.rights.check_workflow("refund", also=Permission.START)
-        assert replica.rights.may_start("refund")
-        assert not replica.rights.may_start("payout")
+        replica.authorizer.check_workflow("refund", also=Permission.START)
+        assert replica.authorizer.may_start("refund")
+        assert not replica.authorizer.may_start("payout")
         with pytest.raises(Forbidden, check=transcribed("wall")):
-            replica.rights.check_workflow("payout", also=Permission.START)
+            replica.authorizer.check_workflow("payout", also=Permission.START)
 
 
 def test_an_agreement_is_asked_of_the_rule_of_this_name_as_it_is_now(replica: Replica) -> None:
-    agreement: Callable[[str], Agreement | None] = lambda rule: replica.rights.agreement("acme", rule)  # noqa: E731
-    assert (agreement("door"), agreement(GRANTS_RULE)) == (None, Agreement(1, "role:admin"))
+    agreement: Callable[[str], PolicyApprovalRequirement | None] = lambda rule: (
+        replica.authorizer.approval_requirement("acme", rule)
+    )  # noqa: E731
+    assert (agreement("door"), agreement(GRANTS_RULE)) == (None, PolicyApprovalRequirement(1, "role:admin"))
     replica.put('@id("door") @agree("1 of finance") forbid (principal, action, resource);')
-    assert agreement("door") == Agreement(1, "finance")
+    assert agreement("door") == PolicyApprovalRequirement(1, "finance")
     replica.put('@id("door") @agree("2 of board") forbid (principal, action, resource);')
-    assert agreement("door") == Agreement(2, "board")
+    assert agreement("door") == PolicyApprovalRequirement(2, "board")
 
 
 def test_who_is_asked_is_known_by_group_by_name_and_by_role(replica: Replica) -> None:
-    is_one_of = replica.rights.is_one_of
+    is_one_of = replica.authorizer.is_one_of
     assert [is_one_of(ANN, who) for who in ("support", "jwt:ann", "role:viewer")] == [True] * 3
     assert [is_one_of(ANN, who) for who in ("finance", "ann", "jwt:bob", "role:admin")] == [False] * 4
     replica.grant("g1", "admin")
@@ -331,23 +337,25 @@ def test_who_is_asked_is_known_by_group_by_name_and_by_role(replica: Replica) ->
 
 
 def test_the_newest_login_says_what_somebody_has_who_came_before(replica: Replica) -> None:
-    rights, before = replica.rights, replace(ANN, issued_at=10.0)
-    rights.logins.note(Login("jwt:ann", {"acme": "admin"}, ("older",), 5.0))
-    assert rights.as_now(before) == before
-    rights.logins.note(Login("jwt:ann", {"*": "guest"}, ("sales",), 20.0))
-    rights.logins.note(Login("jwt:ann", {"acme": "viewer"}, ("support",), 10.0))  # a token that is good still
-    assert rights.as_now(before) == replace(
+    rights, before = replica.authorizer, replace(ANN, issued_at=10.0)
+    rights.logins.record(LoginClaims("jwt:ann", {"acme": "admin"}, ("older",), 5.0))
+    assert rights.refresh_caller(before) == before
+    rights.logins.record(LoginClaims("jwt:ann", {"*": "guest"}, ("sales",), 20.0))
+    rights.logins.record(
+        LoginClaims("jwt:ann", {"acme": "viewer"}, ("support",), 10.0)
+    )  # a token that is good still
+    assert rights.refresh_caller(before) == replace(
         ANN, role="guest", everywhere=True, groups=("sales",), issued_at=20.0
     )
-    rights.logins.note(Login("jwt:ann", {"other": "admin"}, (), 30.0))
-    assert rights.as_now(before) is None
+    rights.logins.record(LoginClaims("jwt:ann", {"other": "admin"}, (), 30.0))
+    assert rights.refresh_caller(before) is None
 
 
 def test_grants_make_room_for_others_when_they_are_over(replica: Replica) -> None:
     limits, rights = RightsLimits(grants_max=2), replica.state.rights
 
-    def give(id: str, until: float, now: float) -> Grant:
-        return rights.grant("acme", id, Grant("ann", "viewer", until, "", now, ""), now, limits)
+    def give(id: str, until: float, now: float) -> TemporaryGrant:
+        return rights.grant("acme", id, TemporaryGrant("ann", "viewer", until, "", now, ""), now, limits)
 
     first = give("a", 10.0, 0.0)
     give("b", 20.0, 0.0)
@@ -362,13 +370,13 @@ def test_rules_of_a_tenant_permit_nothing_that_is_done_to_the_cluster(replica: R
     replica.put("permit (principal, action, resource);")
     assert replica.answer(Permission.ACCESS) == "yes"
     assert replica.answer(Permission.CLUSTER_ADMIN, CLUSTER) == "no"
-    assert replica.answer(Permission.CLUSTER_OPERATE, Thing("Queue", "default")) == "no"
+    assert replica.answer(Permission.CLUSTER_OPERATE, PolicyResource("Queue", "default")) == "no"
     replica.put("permit (principal, action, resource);", ALL)
     assert replica.answer(Permission.CLUSTER_ADMIN, CLUSTER) == "yes"
 
 
 def test_an_admin_of_a_tenant_is_none_of_the_cluster(replica: Replica) -> None:
     admin = replace(ANN, role="admin")
-    assert replica.rights.is_one_of(admin, "role:admin")
-    assert not replica.rights.is_one_of(admin, "role:admin", CLUSTER)
-    assert replica.rights.is_one_of(replace(admin, everywhere=True), "role:admin", CLUSTER)
+    assert replica.authorizer.is_one_of(admin, "role:admin")
+    assert not replica.authorizer.is_one_of(admin, "role:admin", CLUSTER)
+    assert replica.authorizer.is_one_of(replace(admin, everywhere=True), "role:admin", CLUSTER)

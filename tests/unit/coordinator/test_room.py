@@ -7,10 +7,10 @@ import asyncio
 import pytest
 
 from node.coordinator.state.limits import Limits
+from node.language.messages import StepPolicy
+from node.language.policies.resources import GIB
 from tests.transcripts import transcribed
 from tests.unit.coordinator.timed import Step, play, size
-from workflow.messages import StepPolicy
-from workflow.resources import GIB
 
 NODE = size(4, 8)
 

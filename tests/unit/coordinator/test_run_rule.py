@@ -5,8 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from node.coordinator.run.failures import may_retry, retry_delay_s
+from node.coordinator.run.retries.failures import may_retry, retry_delay_s
 from node.coordinator.state.state import Stage
+from node.language import codec
+from node.language.messages import RetryPolicy, StepError
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import (
     Machine,
@@ -19,8 +21,6 @@ from tests.unit.coordinator.plans import (
     open_attempts,
     spawns,
 )
-from workflow import codec
-from workflow.messages import RetryPolicy, StepError
 
 
 def opened(x):

@@ -6,11 +6,11 @@ import time
 
 import pytest
 
-from node.coordinator.leader.scheduler import Scheduler, key_of, labels_of
-from node.coordinator.leader.timers import TimerWheel
-from node.coordinator.leader.workers import NEAR_WORK_S, SHORT_S, Worker
-from node.coordinator.state.effects import Ready, TimerKey
-from node.coordinator.state.program import OVERHEAD_S
+from node.coordinator.leader.scheduling.scheduler import Scheduler, key_of, labels_of
+from node.coordinator.leader.scheduling.worker_selection import LOCAL_WORK_S, SHORT_TASK_S, Worker
+from node.coordinator.leader.timer_wheel import TimerWheel
+from node.coordinator.state.effects import ReadyAttempt, TimerKey
+from node.coordinator.state.executions.program import OVERHEAD_S
 from node.coordinator.state.state import Stage
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, make_plan
@@ -31,9 +31,9 @@ def scheduler(**capacities: int) -> Scheduler:
     return made
 
 
-def ready(machine: Machine, plan, id: str) -> Ready:
+def ready(machine: Machine, plan, id: str) -> ReadyAttempt:
     x = machine.start(plan, id)
-    return Ready(x, x, x.attempts[0], 1, machine.state.definitions[x.plan].program)
+    return ReadyAttempt(x, x, x.attempts[0], 1, machine.state.definitions[x.plan].program)
 
 
 def assigned(made: Scheduler) -> dict[str, list[str]]:
@@ -55,7 +55,7 @@ def near_and_far(far: int = 1000, near: int = 100):
     """A plan of one step, and two workers of which `near` is on the leader's node."""
     plan = chain(1)
     made = scheduler(far=far, near=near)
-    made.workers["near"].is_near = True
+    made.workers["near"].is_local = True
     return plan, Machine(plan), made
 
 
@@ -64,7 +64,7 @@ def test_a_short_task_stays_on_the_leaders_node_while_little_is_to_be_done_there
     first = ready(machine, plan, "unknown")
     made.push(first, "default", 5)
     assert assigned(made) == {"far": ["unknown"]}
-    first.program.ran(0, NEAR_WORK_S / 20.5 - OVERHEAD_S)
+    first.program.record_duration(0, LOCAL_WORK_S / 20.5 - OVERHEAD_S)
     tasks = [ready(machine, plan, str(number)) for number in range(23)]
     for task in tasks:
         made.push(task, "default", 5)
@@ -72,7 +72,7 @@ def test_a_short_task_stays_on_the_leaders_node_while_little_is_to_be_done_there
     made.release("near", key_of(tasks[0]))
     made.push(ready(machine, plan, "next"), "default", 5)
     assert assigned(made) == {"near": ["next"]}
-    first.program.ran(0, 2 * SHORT_S)
+    first.program.record_duration(0, 2 * SHORT_TASK_S)
     for task in tasks[1:20]:
         made.release("near", key_of(task))
     made.push(ready(machine, plan, "long"), "default", 5)
@@ -82,12 +82,12 @@ def test_a_short_task_stays_on_the_leaders_node_while_little_is_to_be_done_there
 def test_what_only_waits_for_something_outside_keeps_no_short_task_away():
     plan, machine, made = near_and_far(far=100, near=1000)
     slow = ready(machine, plan, "slow")
-    slow.program.ran(0, 0.2, is_io=True)
+    slow.program.record_duration(0, 0.2, is_io=True)
     made.push(slow, "default", 5)
     assert assigned(made) == {"near": ["slow"]}
     made.workers["far"].capacity = 10_000
-    slow.program.ran(0, None)
-    slow.program.ran(0, 0.0)
+    slow.program.record_duration(0, None)
+    slow.program.record_duration(0, 0.0)
     made.push(ready(machine, plan, "short"), "default", 5)
     assert assigned(made) == {"near": ["short"]}
 
@@ -95,11 +95,11 @@ def test_what_only_waits_for_something_outside_keeps_no_short_task_away():
 def test_a_task_that_has_failed_is_no_more_likely_to_stay_on_the_leaders_node_than_on_another():
     plan, machine, made = near_and_far()
     again, next_one = ready(machine, plan, "again"), ready(machine, plan, "next")
-    again.program.ran(0, 0.0)
+    again.program.record_duration(0, 0.0)
     again.attempt.failures = 1
     made.push(again, "default", 5)
     assert assigned(made) == {"far": ["again"]}
-    again.program.ran(0, None)
+    again.program.record_duration(0, None)
     made.push(next_one, "default", 5)
     assert assigned(made) == {"far": ["next"]}
 
@@ -108,7 +108,7 @@ def test_a_short_task_does_not_wait_behind_what_another_leader_handed_out():
     plan, machine, made = near_and_far()
     adopted = ready(machine, plan, "adopted")
     made.adopt("near", adopted)
-    adopted.program.ran(0, 0.0)
+    adopted.program.record_duration(0, 0.0)
     made.push(ready(machine, plan, "short"), "default", 5)
     assert assigned(made) == {"far": ["short"]}
 
@@ -190,7 +190,7 @@ def test_an_ungranted_write_asks_for_a_grant_keeps_a_slot_and_goes_first_when_it
     assert assigned(made) == {"a": ["0", "1"]}
 
 
-def backlog_of_writes(made: Scheduler, name: str, *, since: float = 1000.0, **options) -> list[Ready]:
+def backlog_of_writes(made: Scheduler, name: str, *, since: float = 1000.0, **options) -> list[ReadyAttempt]:
     """Four writes above the window."""
     plan = make_plan([Seg(effect="write")])
     machine = Machine(plan, now=since)
@@ -219,10 +219,10 @@ def test_the_slot_that_a_write_was_granted_for_goes_to_nothing_that_came_meanwhi
     for item in asked:
         item.attempt.stage = Stage.ACTIVE
         made.push(item, "default", 5)
-    assert made.standing(key_of(asked[0])).ahead_priority == 0
+    assert made.queue_position(key_of(asked[0])).ahead_priority == 0
     ((_, batch),), grants = made.assign(1000.0)
     assert (batch, grants) == (asked, [])
-    assert made.handed_out()["default"] == 2, "asking for a grant is no hand-out"
+    assert made.dispatched_by_queue()["default"] == 2, "asking for a grant is no hand-out"
 
 
 @pytest.mark.parametrize(
@@ -253,7 +253,7 @@ def test_a_write_that_could_not_be_started_goes_before_one_that_would_need_a_gra
     machine, made = Machine(plan), scheduler(a=1)
     rivals = backlog_of_writes(made, "rival", priority=9)
     made.push(ready(machine, plan, "back"), "default", 0, in_front=True)
-    assert made.standing(key_of(rivals[0])).ahead_granted == 1
+    assert made.queue_position(key_of(rivals[0])).ahead_granted == 1
     assert assigned(made) == {"a": ["back"]}
 
 

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from node.coordinator.state.key_rows import KeyRow
-from node.coordinator.state.store import scrubbing as store_scrubbing
-from node.coordinator.state.store.rebuilding import rebuild
+from node.coordinator.state.privacy.key_rows import KeyRow
+from node.coordinator.state.store import scrubber as store_scrubbing
 from node.coordinator.state.store.sqlite import open_database, open_reader
+from node.coordinator.state.store.vacuum import rebuild
 from node.errors import StorageFull, Unavailable
 from tests.transcripts import transcribed
 from tests.unit.coordinator.rig import Rig
@@ -137,7 +137,7 @@ async def test_a_disk_that_fills_says_so_and_none_is_rebuilt_without_room_for_bo
             patch.setattr(store_scrubbing, "rebuild", fills)
             with pytest.raises(StorageFull, check=transcribed()):
                 await rig.engine.scrub()
-            patch.setattr(store_scrubbing, "check_room", is_full_for_history)
+            patch.setattr(store_scrubbing, "check_free_space", is_full_for_history)
             with pytest.raises(StorageFull, match="no room"):
                 await rig.engine.scrub()
         await rig.engine.scrub()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from node.coordinator.leader import reads as reading
-from node.coordinator.operations import Terminate
+from node.coordinator.leader.reads import execution_reads as reading
+from node.coordinator.operations import TerminateOperation
 from node.coordinator.state.store import history
 from tests.unit.coordinator.plans import chain, done, failed
 from tests.unit.coordinator.rig import running
@@ -62,7 +62,7 @@ async def test_what_ends_during_a_look_is_listed_once(tmp_path, monkeypatch):
 
         async def sleep(_: float) -> None:
             if views[0].id in rig.engine.replica.state.executions:
-                await rig.engine.operate(views[0].id, Terminate())
+                await rig.engine.operate(views[0].id, TerminateOperation())
 
         monkeypatch.setattr(reading, "asyncio", SimpleNamespace(sleep=sleep))
         page = await rig.engine.list()

@@ -8,11 +8,11 @@ from collections import Counter
 import pytest
 
 from node.coordinator.run import commands as c
+from node.language.messages import AttemptOccupancy, Fairness, StepPolicy, Usage
+from node.language.policies.resources import GIB
 from tests.transcripts import transcribed
 from tests.unit.coordinator.test_room import NODE, keep_coming
 from tests.unit.coordinator.timed import Step, play, size
-from workflow.messages import Fairness, Occupied, StepPolicy, Usage
-from workflow.resources import GIB
 
 
 def shares(cluster, since=0.0, by="tenant"):
@@ -153,7 +153,7 @@ def test_time_counts_also_of_what_is_lost_or_terminated(tmp_path):
 
 def test_a_runner_that_claims_more_than_its_node_has_is_cut_to_that(tmp_path):
     meters = (("tokens", 5.0), ("=bad", 1.0), ("minus", -1.0), ("nan", float("nan")))
-    claims = Usage(10**15, 10**15, 10**15, meters=meters, occupied=(Occupied("gold", 10**15),))
+    claims = Usage(10**15, 10**15, 10**15, meters=meters, occupied=(AttemptOccupancy("gold", 10**15),))
 
     async def scene(cluster):
         cluster.add("a", NODE)
@@ -183,7 +183,7 @@ def test_each_day_has_its_part_of_an_attempt_and_of_the_time_of_nodes(tmp_path):
         assert slots == pytest.approx([before, 150 - before], abs=0.01)
 
         def up_s():
-            rows = state.node_time.until(state.membership.members.values(), cluster.leader.cluster_time)
+            rows = state.node_time.totals_at(state.membership.members.values(), cluster.leader.cluster_time)
             return [rows[key]["nodes"] for key in sorted(rows)]
 
         assert up_s() == pytest.approx([to_midnight, 200 - before], abs=0.01)

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.invariants import check_invariants
-from node.coordinator.state.levels import LEVEL_0_23
 from node.coordinator.state.state import HOLDS_SLOT, Execution, Gate, Stage, State, scopes_of
+from node.language import codec
+from node.language.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 from tests.unit.coordinator.plans import (
     Machine,
     Seg,
@@ -24,8 +26,6 @@ from tests.unit.coordinator.plans import (
     start,
     waits,
 )
-from workflow import codec
-from workflow.messages import Concurrency, ControlPlan, SegmentResult, StepPolicy
 
 ONE = Concurrency(1, "'k'")
 KEY = ("default", "k")

@@ -11,20 +11,20 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.keyed import KeyedLimits
+from node.coordinator.state.flow_control.keyed_state import KeyedLimits
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage, scopes_of
 from node.errors import RequestInvalid
 from node.features import schema
-from node.values.policy_keys import keys_or_shared
+from node.language import codec
+from node.language.messages import Concurrency, Fairness, RateLimit, RetryPolicy, StepPolicy
+from node.language.v2.expressions.functions import FUNCTIONS, FunctionSpec
+from node.values.policy_keys import compute_keys_or_shared
 from tests.seeds import examples
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, done, failed, make_plan, put, spawns, start, waits
 from tests.unit.coordinator.rig import MemoryLog, running
 from tests.waiting import until
-from workflow import codec
-from workflow.level2.functions import FUNCTIONS, Row
-from workflow.messages import Concurrency, Fairness, RateLimit, RetryPolicy, StepPolicy
 
 
 def limited(
@@ -293,7 +293,7 @@ def test_no_key_is_ever_over_its_maximum_and_everything_ends_whatever_happens(se
             *[
                 c.Completed(x.id, 0, (), x.attempts[0].number, done(_plan_of(plans, x), 0))
                 if x.attempts[0].stage == Stage.ACTIVE
-                else c.Grant([(x.id, 0, (), x.attempts[0].number)])
+                else c.GrantWrites([(x.id, 0, (), x.attempts[0].number)])
                 if x.attempts[0].stage == Stage.QUEUED
                 else c.TimerFired(x.id, 0, (), x.attempts[0].number)
                 for x in machine.state.executions.values()
@@ -317,7 +317,7 @@ def _something(rng, machine, x, plans):
             c.Lost(*key, "worker_lost", "gone", False),
             c.Cancel(x.id, ""),
             c.TimerFired(*key),
-            c.Grant([key]),
+            c.GrantWrites([key]),
             c.Pause(x.id, "", "", ""),
             c.Resume(x.id, "", "", ""),
             c.Terminate(x.id, "", "", ""),
@@ -375,8 +375,8 @@ async def test_the_leader_sends_the_keys_of_a_start_along(tmp_path):
 )
 def test_a_child_whose_key_cannot_be_computed_has_one_with_all_such(monkeypatch, key):
     """Where the log is applied nothing may fail, last long, or differ from one voter to the next."""
-    monkeypatch.setitem(FUNCTIONS, "faulty", Row(0, 0, lambda: {}["nothing"], ""))
-    monkeypatch.setitem(FUNCTIONS, "half", Row(0, 0, lambda: "Ann \ud83d", ""))
+    monkeypatch.setitem(FUNCTIONS, "faulty", FunctionSpec(0, 0, lambda: {}["nothing"], ""))
+    monkeypatch.setitem(FUNCTIONS, "half", FunctionSpec(0, 0, lambda: "Ann \ud83d", ""))
     plan, parent = limited(1, key=key), make_plan([Seg(effect="wait")], name="parent")
     machine = Machine(plan, parent)
     machine.do(c.RegisterWorkflow("w", plan.hash, "", ""))
@@ -416,14 +416,14 @@ def test_a_childs_key_is_the_same_on_replicas_of_the_version_before_until_there_
 )
 def test_a_childs_key_has_nothing_that_another_replica_may_not_know(key, before, after):
     """0.1.0 refuses an expression with a new function as a whole, and rules of zones differ from node to node."""
-    assert keys_or_shared([key], None, "t", "x", level=1) == [before]
-    assert keys_or_shared([key], None, "t", "x", level=2) == [after]
+    assert compute_keys_or_shared([key], None, "t", "x", level=1) == [before]
+    assert compute_keys_or_shared([key], None, "t", "x", level=2) == [after]
 
 
 def test_a_childs_key_is_written_as_release_0_2_0_does_until_there_are_none():
     context = codec.encode({"n": 1e16})
-    assert keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=2) == ["1e+16"]
-    assert keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=3) == ["10000000000000000"]
+    assert compute_keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=2) == ["1e+16"]
+    assert compute_keys_or_shared(["toJson(inputs.n)"], context, "t", "x", level=3) == ["10000000000000000"]
 
 
 async def test_flows_are_those_of_the_policy_with_their_weights(tmp_path):

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from node.cluster.leader_watch import LeaderWatch
-from node.coordinator.state.effects import Recorded
+from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.store import history
-from node.coordinator.state.store.spared import Spared
+from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.store.stores import Stores
 from node.coordinator.state.tables import encode
-from node.features.step_logs.background import StepLogs
-from node.features.step_logs.store import StepLogSettings
+from node.features.executions.step_logs.background import StepLogService
+from node.features.executions.step_logs.store import StepLogSettings
 from node.tenants import key_of
 from tests.cluster_rig import Links, MemoryCalls
 from tests.features.step_logs.test_store import line
@@ -19,7 +19,7 @@ from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import running
 from tests.unit.coordinator.test_history_copy import PLAN, Source, copy_all, known, opened, source
 
-HELD = Spared(frozenset({"named"}), frozenset({key_of("default", "held")}))
+HELD = RetentionExemptions(frozenset({"named"}), frozenset({key_of("default", "held")}))
 OTHER = chain(1, effect="write")
 DAY_S = 86_400.0
 
@@ -27,7 +27,7 @@ DAY_S = 86_400.0
 def start(origin: Source, id: str, workflow: str = "free", plan=PLAN):
     x = origin.machine.start(plan, id, tags={"all": "of them"})
     x.workflow_id = workflow
-    origin.stores.add_recorded([Recorded(f"read/{id}", 1, x.number, origin.machine.now, b"")])
+    origin.stores.add_recorded([FeatureRecord(f"read/{id}", 1, x.number, origin.machine.now, b"")])
     return x
 
 
@@ -57,7 +57,7 @@ def small_pieces(monkeypatch):
 async def test_held_ones_stay_with_tags_plans_and_reads_while_others_go(tmp_path, settings):
     async with source(tmp_path, **settings) as origin:
         stores = origin.stores
-        stores.spared = lambda: HELD
+        stores.exemptions = lambda: HELD
         origin.machine = type(origin.machine)(PLAN, OTHER)
         late = start(origin, "late")
         start(origin, "live", "held")
@@ -80,11 +80,11 @@ async def test_held_ones_stay_with_tags_plans_and_reads_while_others_go(tmp_path
         assert await stores.read_history(lambda reader: reader.record("named"))
         assert await read_ones(stores) - {"last"} == held | {"named", "live"}
 
-        stores.spared = lambda: Spared(HELD.executions)
+        stores.exemptions = lambda: RetentionExemptions(HELD.executions)
         await flushes(origin)
         assert await known(stores) == ["last", "named"]
         assert await read_ones(stores) - {"last"} == {"named"}
-        stores.spared = Spared
+        stores.exemptions = RetentionExemptions
         await origin.flush()
         assert await known(stores) == ["last"]
 
@@ -96,7 +96,7 @@ async def test_a_new_voter_copies_held_ones_however_old(tmp_path):
         await origin.flush()
         index, snapshot = origin.snapshot()
         with opened(tmp_path, history_keep_s=100.0) as stores:
-            stores.spared = lambda: HELD
+            stores.exemptions = lambda: HELD
             state, _ = stores.install(index, [snapshot])
             await copy_all(stores, origin)
             assert await known(stores) == ["last", "h", "named"]
@@ -108,7 +108,7 @@ async def test_a_new_voter_copies_held_ones_however_old(tmp_path):
 async def test_a_flush_does_no_more_work_for_more_held_ones(tmp_path):
     async def steps(count: int) -> int:
         async with source(tmp_path / str(count), history_keep_max=1) as origin:
-            origin.stores.spared = lambda: HELD
+            origin.stores.exemptions = lambda: HELD
             for number in range(count):
                 end(origin, start(origin, str(number), "held"))
             await origin.flush()
@@ -131,16 +131,18 @@ async def test_executions_of_a_held_workflow_are_known_by_their_ids_wherever_the
         rig.workers.behave = lambda task: None
         (live,) = await rig.engine.start([rig.request()])
         ids = [written.id, unwritten.id, live.id, "named"]
-        rig.engine.stores.spared = lambda: HELD
-        assert await rig.engine.spared_among(ids) == {"named"}
-        rig.engine.stores.spared = lambda: Spared(workflows=frozenset({key_of("default", live.workflow_id)}))
-        assert await rig.engine.spared_among(ids) == set(ids[:3])
+        rig.engine.stores.exemptions = lambda: HELD
+        assert await rig.engine.retention_exempt_among(ids) == {"named"}
+        rig.engine.stores.exemptions = lambda: RetentionExemptions(
+            workflows=frozenset({key_of("default", live.workflow_id)})
+        )
+        assert await rig.engine.retention_exempt_among(ids) == set(ids[:3])
 
 
 async def test_the_lines_of_a_held_execution_outlast_those_of_others(tmp_path):
     async with running(tmp_path, {"plan": PLAN}) as rig:
-        rig.engine.stores.spared = lambda: HELD
-        logs = StepLogs(
+        rig.engine.stores.exemptions = lambda: HELD
+        logs = StepLogService(
             node_id="a",
             calls=MemoryCalls(Links(), "a"),
             watch=LeaderWatch(),

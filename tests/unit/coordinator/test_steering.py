@@ -8,7 +8,14 @@ import contextlib
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.operations import Fork, Pause, Resume, Retry, Skip, Terminate
+from node.coordinator.operations import (
+    ForkOperation,
+    PauseOperation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
+    TerminateOperation,
+)
 from node.coordinator.state.store.history import (
     HistoryPage,
     HistoryPlan,
@@ -18,12 +25,12 @@ from node.coordinator.state.store.history import (
 )
 from node.coordinator.state.store.live import LiveStore
 from node.errors import Conflict, NotFound, RequestInvalid
-from node.features.queues.questions import ListQueues, PauseQueue
+from node.features.queues.queries import ListQueues, SetQueuePaused
+from node.language.messages import StepPolicy
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying
 from tests.unit.coordinator.rig import MemoryLog, running
-from workflow.messages import StepPolicy
 
 ONE = chain(1, effect="write")
 THREE = chain(3, level=2)
@@ -43,7 +50,7 @@ async def settle():
 async def test_a_paused_execution_is_not_handed_out_and_others_are(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         first, second = await rig.engine.start([rig.request(), rig.request()])
-        paused = await rig.engine.operate(first.id, Pause("ann", "why"))
+        paused = await rig.engine.operate(first.id, PauseOperation("ann", "why"))
         assert paused.status == "paused"
         rig.engine.leader.set_capacity("w1", 10)
         assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
@@ -52,7 +59,7 @@ async def test_a_paused_execution_is_not_handed_out_and_others_are(tmp_path):
         steps = (await rig.engine.get(first.id, steps=True)).steps
         assert [(step.status, step.waits_for) for step in steps] == [("waiting", "resume")]
         assert [item.id for item in (await rig.engine.list(status="paused")).items] == [first.id]
-        await rig.engine.operate(first.id, Resume())
+        await rig.engine.operate(first.id, ResumeOperation())
         assert (await rig.engine.get(first.id, wait_s=5)).status == "completed"
         assert rig.engine.count_without_next_step() == 0
 
@@ -61,12 +68,12 @@ async def test_a_result_of_a_step_that_ran_at_the_pause_counts(tmp_path):
     async with running(tmp_path, {"plan": TWO}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
-        await rig.engine.operate(view.id, Pause())
+        await rig.engine.operate(view.id, PauseOperation())
         rig.workers.finish(rig.workers.seen[0], done(TWO, 0))
         await settle()
         assert len(rig.workers.seen) == 1
         assert (await rig.engine.get(view.id)).node_results == {"s0": b"\x01"}
-        await rig.engine.operate(view.id, Resume())
+        await rig.engine.operate(view.id, ResumeOperation())
         await settle()
         assert [task.segment for task in rig.workers.seen] == [0, 1]
 
@@ -75,7 +82,7 @@ async def test_an_execution_stays_paused_over_a_restart_and_its_held_writes_are_
     log = MemoryLog()
     async with running(tmp_path, {"plan": ONE}, log=log, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        await rig.engine.operate(view.id, Pause("ann", "why"))
+        await rig.engine.operate(view.id, PauseOperation("ann", "why"))
         await settle()
         await rig.engine.flush()
     async with running(tmp_path, {"plan": ONE}, log=log) as rig:
@@ -84,7 +91,7 @@ async def test_an_execution_stays_paused_over_a_restart_and_its_held_writes_are_
         assert rig.workers.seen == []
         paused = rig.engine.replica.state.executions[view.id].paused
         assert (paused.by, paused.reason) == ("ann", "why")
-        await rig.engine.operate(view.id, Resume())
+        await rig.engine.operate(view.id, ResumeOperation())
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
 
 
@@ -94,9 +101,9 @@ async def test_many_pauses_and_resumes_lose_and_repeat_nothing(tmp_path):
         for turn in range(30):
             view = views[turn % 20]
             with contextlib.suppress(Conflict):  # it has ended meanwhile
-                await rig.engine.operate(view.id, Pause())
+                await rig.engine.operate(view.id, PauseOperation())
                 await asyncio.sleep(0)
-                await rig.engine.operate(view.id, Resume())
+                await rig.engine.operate(view.id, ResumeOperation())
         for view in views:
             assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
         keys = [(task.execution_id, task.segment) for task in rig.workers.seen]
@@ -108,7 +115,7 @@ async def test_terminate_stops_what_runs_and_drops_its_late_result(tmp_path):
         (view,) = await rig.engine.start([rig.request()])
         waiting = asyncio.ensure_future(rig.engine.get(view.id, wait_s=5))
         await settle()
-        ended = await rig.engine.operate(view.id, Terminate("ann", "wrong"))
+        ended = await rig.engine.operate(view.id, TerminateOperation("ann", "wrong"))
         assert (ended.status, ended.error.message) == ("terminated", "terminated: wrong")
         assert (await waiting).status == "terminated"
         assert rig.workers.cancelled == [(view.id, 0, (), 1)]
@@ -126,7 +133,7 @@ async def test_terminate_stops_what_runs_and_drops_its_late_result(tmp_path):
 async def test_operations_on_what_has_ended_or_never_was_are_refused(tmp_path):
     async with running(tmp_path, {"plan": ONE}) as rig:
         view = await rig.run()
-        for operation in (Pause(), Resume(), Terminate()):
+        for operation in (PauseOperation(), ResumeOperation(), TerminateOperation()):
             with pytest.raises(Conflict, match="is completed already"):
                 await rig.engine.operate(view.id, operation)
             with pytest.raises(NotFound):
@@ -136,11 +143,11 @@ async def test_operations_on_what_has_ended_or_never_was_are_refused(tmp_path):
 async def test_a_repetition_after_the_end_is_answered_with_the_end(tmp_path):
     async with running(tmp_path, {"plan": ONE}, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
-        await rig.engine.operate(view.id, Terminate(), key="k")
+        await rig.engine.operate(view.id, TerminateOperation(), key="k")
         await rig.engine.flush()
-        assert (await rig.engine.operate(view.id, Terminate(), key="k")).status == "terminated"
+        assert (await rig.engine.operate(view.id, TerminateOperation(), key="k")).status == "terminated"
         with pytest.raises(Conflict):
-            await rig.engine.operate(view.id, Terminate(), key="other")
+            await rig.engine.operate(view.id, TerminateOperation(), key="other")
 
 
 # ---- retry, skip, fork -----------------------------------------------------------------------------------------
@@ -167,7 +174,7 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         if flushed:
             await rig.engine.flush()
         state["mended"] = True
-        await rig.engine.operate(view.id, Retry("ann", "mended"))
+        await rig.engine.operate(view.id, RetryOperation("ann", "mended"))
         again = await rig.engine.get(view.id, wait_s=5, steps=True)
         assert (again.status, again.error) == ("completed", None)
         assert [step.status for step in again.steps] == ["completed"] * 3
@@ -179,9 +186,9 @@ async def test_a_failed_execution_is_retried_from_history(tmp_path, flushed):
         assert [item.status for item in (await rig.engine.list()).items] == ["completed"]
         assert (await rig.engine.list(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed("completed")):
-            await rig.engine.operate(view.id, Retry())
+            await rig.engine.operate(view.id, RetryOperation())
         with pytest.raises(NotFound):
-            await rig.engine.operate("0" * 26, Retry())
+            await rig.engine.operate("0" * 26, RetryOperation())
         assert rig.engine.count_without_next_step() == 0
 
 
@@ -193,13 +200,13 @@ async def test_a_retried_execution_is_listed_once_and_survives_a_restart(tmp_pat
         await rig.engine.flush()
         state["mended"] = True
         rig.workers.behave = never
-        await rig.engine.operate(view.id, Retry(), key="k")
+        await rig.engine.operate(view.id, RetryOperation(), key="k")
         await settle()
         assert [item.status for item in (await rig.engine.list()).items] == ["running"]
         assert (await rig.engine.list(status="failed")).items == []
         with pytest.raises(Conflict, check=transcribed()):
-            await rig.engine.operate(view.id, Retry(), key="other")
-        assert (await rig.engine.operate(view.id, Retry(), key="k")).status == "running"
+            await rig.engine.operate(view.id, RetryOperation(), key="other")
+        assert (await rig.engine.operate(view.id, RetryOperation(), key="k")).status == "running"
         await rig.engine.flush()
     async with running(tmp_path, {"plan": THREE}, behave=behave, log=log) as rig:
         assert (await rig.engine.get(view.id, wait_s=5)).status in ("completed", "failed")
@@ -216,7 +223,8 @@ async def test_two_retries_at_once_are_one(tmp_path):
         await rig.engine.flush()
         state["mended"] = True
         results = await asyncio.gather(
-            *[rig.engine.operate(view.id, Retry(), key=f"k{n}") for n in range(5)], return_exceptions=True
+            *[rig.engine.operate(view.id, RetryOperation(), key=f"k{n}") for n in range(5)],
+            return_exceptions=True,
         )
         assert sum(isinstance(result, Conflict) for result in results) == 4
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
@@ -230,7 +238,7 @@ async def test_a_retry_brings_a_definition_back_that_was_forgotten(tmp_path):
         await rig.engine.flush()
         del rig.engine.replica.state.definitions[THREE.hash]
         state["mended"] = True
-        await rig.engine.operate(view.id, Retry())
+        await rig.engine.operate(view.id, RetryOperation())
         assert (await rig.engine.get(view.id, wait_s=5)).status == "completed"
 
 
@@ -238,17 +246,19 @@ async def test_a_queued_step_is_skipped_and_a_running_one_is_not(tmp_path):
     async with running(tmp_path, {"plan": THREE}, capacity=0, behave=never) as rig:
         (view,) = await rig.engine.start([rig.request()])
         await settle()
-        skipped = await rig.engine.operate(view.id, Skip("s0", value=b"\x09", by="ann", reason="why"))
+        skipped = await rig.engine.operate(
+            view.id, SkipOperation("s0", value=b"\x09", by="ann", reason="why")
+        )
         assert skipped.node_results == {"s0": b"\x09"}
         rig.engine.leader.set_capacity("w1", 1)
         await settle()
         assert [task.segment for task in rig.workers.seen] == [1]
         with pytest.raises(Conflict, check=transcribed("s1", "w1")):
-            await rig.engine.operate(view.id, Skip("s1"))
+            await rig.engine.operate(view.id, SkipOperation("s1"))
         with pytest.raises(NotFound, check=transcribed("nope")):
-            await rig.engine.operate(view.id, Skip("nope"))
+            await rig.engine.operate(view.id, SkipOperation("nope"))
         with pytest.raises(Conflict, check=transcribed()):
-            await rig.engine.operate(view.id, Skip("s2"))
+            await rig.engine.operate(view.id, SkipOperation("s2"))
         steps = (await rig.engine.get(view.id, steps=True)).steps
         assert [step.status for step in steps] == ["skipped", "running", "pending"]
 
@@ -257,7 +267,9 @@ async def test_a_step_that_is_skipped_just_after_a_cancel_does_not_keep_its_exec
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         (view,) = await rig.engine.start([rig.request()])
         _, refused = await asyncio.gather(
-            rig.engine.cancel(view.id), rig.engine.operate(view.id, Skip("s0")), return_exceptions=True
+            rig.engine.cancel(view.id),
+            rig.engine.operate(view.id, SkipOperation("s0")),
+            return_exceptions=True,
         )
         assert isinstance(refused, Conflict)
         await settle()
@@ -269,8 +281,8 @@ async def test_the_failed_step_of_a_failed_execution_is_skipped(tmp_path):
     async with running(tmp_path, {"plan": THREE}, behave=behave) as rig:
         view = await rig.run()
         with pytest.raises(Conflict, check=transcribed("s1")):
-            await rig.engine.operate(view.id, Skip("s0"))
-        await rig.engine.operate(view.id, Skip("s1", value=b"\x09"))
+            await rig.engine.operate(view.id, SkipOperation("s0"))
+        await rig.engine.operate(view.id, SkipOperation("s1", value=b"\x09"))
         again = await rig.engine.get(view.id, wait_s=5)
         assert (again.status, again.node_results["s1"]) == ("completed", b"\x09")
 
@@ -280,7 +292,7 @@ async def test_a_fork_runs_beside_its_origin(tmp_path):
         view = await rig.run()
         rig.workers.seen.clear()
         new_id = "f" * 26
-        made = await rig.engine.operate(view.id, Fork(new_id, "s1", results={"s0": b"\x07"}))
+        made = await rig.engine.operate(view.id, ForkOperation(new_id, "s1", results={"s0": b"\x07"}))
         assert (made.id, made.origin) == (new_id, view.id)
         ended = await rig.engine.get(new_id, wait_s=5, steps=True)
         assert (ended.status, ended.node_results["s0"]) == ("completed", b"\x07")
@@ -288,11 +300,11 @@ async def test_a_fork_runs_beside_its_origin(tmp_path):
         assert rig.workers.seen[0].inputs in ({0: b"\x07"}, {})
         assert [step.status for step in ended.steps] == ["completed"] * 3
         assert (await rig.engine.get(view.id)).node_results["s0"] == b"\x01"
-        assert (await rig.engine.operate(view.id, Fork(new_id, "s1"))).id == new_id  # a repetition
+        assert (await rig.engine.operate(view.id, ForkOperation(new_id, "s1"))).id == new_id  # a repetition
         with pytest.raises(Conflict, check=transcribed()):
-            await rig.engine.operate(view.id, Fork("e" * 26, "nope"))
+            await rig.engine.operate(view.id, ForkOperation("e" * 26, "nope"))
         with pytest.raises(NotFound):
-            await rig.engine.operate("0" * 26, Fork("e" * 26, "s0"))
+            await rig.engine.operate("0" * 26, ForkOperation("e" * 26, "s0"))
 
 
 async def test_forks_without_a_key_are_forks_of_their_own(tmp_path):
@@ -300,7 +312,7 @@ async def test_forks_without_a_key_are_forks_of_their_own(tmp_path):
         view = await rig.run()
         for key in ("", "~1"):
             made = [
-                await rig.engine.operate(view.id, Fork(f"{key:e>25}{n}", step), key=key)
+                await rig.engine.operate(view.id, ForkOperation(f"{key:e>25}{n}", step), key=key)
                 for n, step in enumerate(("s1", "s2"))
             ]
             assert len({one.id for one in made}) == 2
@@ -309,11 +321,11 @@ async def test_forks_without_a_key_are_forks_of_their_own(tmp_path):
 async def test_a_fork_under_a_clients_key_is_made_once(tmp_path):
     async with running(tmp_path, {"plan": THREE}, behave=lambda task: done(THREE, task.segment)) as rig:
         view = await rig.run()
-        first = await rig.engine.operate(view.id, Fork("e" * 26, "s1"), key="k")
-        again = await rig.engine.operate(view.id, Fork("f" * 26, "s1"), key="k")
+        first = await rig.engine.operate(view.id, ForkOperation("e" * 26, "s1"), key="k")
+        again = await rig.engine.operate(view.id, ForkOperation("f" * 26, "s1"), key="k")
         assert again.id == first.id
         with pytest.raises(RequestInvalid, check=transcribed()):
-            await rig.engine.operate(view.id, Fork("f" * 26, "s2"), key="k")
+            await rig.engine.operate(view.id, ForkOperation("f" * 26, "s2"), key="k")
 
 
 # ---- queues ----------------------------------------------------------------------------------------------------
@@ -325,7 +337,7 @@ async def test_the_command_that_resumes_a_queue_can_be_pasted_whatever_its_name_
     for queue, command in (("big jobs", "resume 'big jobs'"), ("-x", "resume -- -x")):
         plan = make_plan([Seg(effect="write", policy=StepPolicy(queue=queue))], name=queue)
         async with running(tmp_path / queue, {"plan": plan}) as rig:
-            await engine_of(rig.engine).ask(PauseQueue(queue))
+            await engine_of(rig.engine).call_leader(SetQueuePaused(queue))
             (held,) = await rig.engine.start([rig.request("plan")])
             await settle()
             [reason] = (await rig.engine.why(held.id)).reasons
@@ -335,15 +347,15 @@ async def test_the_command_that_resumes_a_queue_can_be_pasted_whatever_its_name_
 async def test_of_a_paused_queue_nothing_is_handed_out_and_of_others_all_is(tmp_path):
     log = MemoryLog()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
-        [queue] = await engine_of(rig.engine).ask(PauseQueue("gpu", by="ann", reason="repair"))
+        [queue] = await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann", reason="repair"))
         assert (queue.name, queue.paused_by, queue.reason, queue.workers) == ("gpu", "ann", "repair", 1)
         (held,) = await rig.engine.start([rig.request("gpu")])
         assert (await rig.run()).status == "completed"
         assert [task.plan_hash for task in rig.workers.seen] == [ONE.hash]
-        await engine_of(rig.engine).ask(
-            PauseQueue("gpu", by="bob")
+        await engine_of(rig.engine).call_leader(
+            SetQueuePaused("gpu", by="bob")
         )  # again: it is paused since the first time
-        [queue] = await engine_of(rig.engine).ask(ListQueues())
+        [queue] = await engine_of(rig.engine).call_leader(ListQueues())
         assert (queue.waiting, queue.paused_by, queue.handed_out, queue.unfit) == (1, "ann", 0, 0)
         assert queue.waiting_since == held.created_at
         [reason] = (await rig.engine.why(held.id)).reasons
@@ -353,21 +365,21 @@ async def test_of_a_paused_queue_nothing_is_handed_out_and_of_others_all_is(tmp_
         await rig.engine.flush()
     async with running(tmp_path, {"plan": ONE, "gpu": GPU}, log=log) as rig:
         await settle()
-        assert [view.paused_by for view in await engine_of(rig.engine).ask(ListQueues())] == ["ann"]
+        assert [view.paused_by for view in await engine_of(rig.engine).call_leader(ListQueues())] == ["ann"]
         rig.request()  # its id is that of the first life
         (second,) = await rig.engine.start([rig.request("gpu")])
         await settle()
         assert rig.workers.seen == []
-        await engine_of(rig.engine).ask(PauseQueue("gpu", False))
+        await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", False))
         assert (await rig.engine.get(second.id, wait_s=5)).status == "completed"
-        assert await engine_of(rig.engine).ask(ListQueues()) == []
+        assert await engine_of(rig.engine).call_leader(ListQueues()) == []
         with pytest.raises(Conflict, check=transcribed("gpu")):
-            await engine_of(rig.engine).ask(PauseQueue("gpu", False))
+            await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", False))
 
 
 async def test_a_snapshot_brings_paused_queues(tmp_path):
     async with running(tmp_path / "a", {"gpu": GPU}) as rig:
-        await engine_of(rig.engine).ask(PauseQueue("gpu", by="ann"))
+        await engine_of(rig.engine).call_leader(SetQueuePaused("gpu", by="ann"))
         await rig.engine.flush()
         _, chunks = rig.engine.stores.begin_snapshot()
         copied, _ = LiveStore(tmp_path / "copy.db").install(list(chunks))
@@ -415,17 +427,17 @@ async def test_who_did_it_is_the_login_and_who_they_claim_to_be_stands_beside_it
 
         with acting_as(mallory):
             view, other = await engine.start([rig.request(), rig.request()])
-            await engine.operate(view.id, Pause("ann"))
+            await engine.operate(view.id, PauseOperation("ann"))
             assert engine.replica.state.executions[view.id].paused.by == mallory.subject
-            await engine.operate(view.id, Resume("ann"))
+            await engine.operate(view.id, ResumeOperation("ann"))
             await settle()
             rig.workers.finish(rig.workers.seen[0], done(THREE, 0))
             assert (await engine.get(view.id, wait_s=5)).status == "failed"
-            await engine.operate(view.id, Retry("ann"))
+            await engine.operate(view.id, RetryOperation("ann"))
             assert (await engine.get(view.id, wait_s=5)).status == "failed"
-            await engine.operate(view.id, Skip("s1", (), b"\x01", "ann"))
-            fork = await engine.operate(view.id, Fork("f" * 26, "s1", by="ann"))
-            await engine.operate(other.id, Terminate("ann"))
+            await engine.operate(view.id, SkipOperation("s1", (), b"\x01", "ann"))
+            fork = await engine.operate(view.id, ForkOperation("f" * 26, "s1", by="ann"))
+            await engine.operate(other.id, TerminateOperation("ann"))
             assert [what for what, _ in await told(view.id)] == [
                 "execution_paused",
                 "execution_resumed",
@@ -438,7 +450,9 @@ async def test_who_did_it_is_the_login_and_who_they_claim_to_be_stands_beside_it
             assert await told(other.id) == [("execution_terminating", was)]
 
             (queue,) = [
-                each for each in await engine_of(engine).ask(PauseQueue("q", by="ann")) if each.name == "q"
+                each
+                for each in await engine_of(engine).call_leader(SetQueuePaused("q", by="ann"))
+                if each.name == "q"
             ]
             assert (queue.paused_by, queue.claimed_by) == (mallory.subject, was.get("claimed_by", ""))
             if level == 2:

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from node.coordinator.run import commands as c
+from node.language.messages import StepPolicy
 from tests.unit.coordinator.dispatch_rig import FakePool, cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, spawns, waits
-from workflow.messages import StepPolicy
 
 HEDGED = chain(1, level=2, policy=StepPolicy(hedge=True))
 BEATS = make_plan([Seg(effect="read", policy=StepPolicy(heartbeat_s=0.5))], name="beats")
@@ -42,7 +42,7 @@ async def hedged(cluster):
     """An execution whose only step both w1 and w2 have."""
     v1 = cluster.nodes["v1"]
     v1.pool.credits_max = 0
-    v1.agent.use(v1.pool)
+    v1.agent.set_pool(v1.pool)
     pools = [cluster.workers[name].pool for name in ("w1", "w2")]
     for _ in range(25):
         await cluster.ended(await cluster.start("hedged"))
@@ -109,10 +109,10 @@ async def test_who_could_not_be_told_for_want_of_room_is_told_later(tmp_path):
         id = await cluster.start("read")
         pool = cluster.workers["w1"].pool
         await cluster.until(lambda: pool.frames)
-        cluster.nodes["v1"].port._links.full = True
+        cluster.nodes["v1"].port._transport.full = True
         await cluster.coordinator.cancel(id)
         await asyncio.sleep(0.1)
-        cluster.nodes["v1"].port._links.full = False
+        cluster.nodes["v1"].port._transport.full = False
         await asyncio.sleep(60)
         assert cluster.where(id) == []
 
@@ -127,7 +127,7 @@ async def test_a_running_write_hears_of_a_cancellation_and_only_terminate_interr
         pool = cluster.workers["w1"].pool
         await cluster.until(lambda: pool.frames)
         (key,) = pool.frames
-        links = cluster.nodes["v1"].port._links
+        links = cluster.nodes["v1"].port._transport
         links.full = fault in ("lost message", "new leader")
         if fault == "broken link":
             cluster.net.cut("v1", "w1")
@@ -187,7 +187,7 @@ async def test_a_step_in_a_loop_stops_when_the_loop_around_it_has_failed(tmp_pat
     ) as cluster:
         v1 = cluster.nodes["v1"]
         v1.pool.credits_max = 0
-        v1.agent.use(v1.pool)
+        v1.agent.set_pool(v1.pool)
         await asyncio.sleep(0.01)
         id = await cluster.start("nested")
         await cluster.until(lambda: cluster.where(id))

@@ -11,8 +11,8 @@ import pytest
 from node.coordinator.clock import ClusterClock
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.program import Program
-from node.coordinator.state.store.history import Wanted
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.store.history import HistoryFilter
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.sqlite import StoreDamaged
 from node.coordinator.state.store.stores import Stores
@@ -149,7 +149,7 @@ async def test_history_forgets_what_is_too_old_or_too_much(tmp_path):
     await flush(stores, machine, 1)
 
     def known(reader):
-        rows = reader.search(Wanted(), below=1 << 60, limit=100)[0]
+        rows = reader.search(HistoryFilter(), below=1 << 60, limit=100)[0]
         return [row[1] for row in rows]
 
     assert await stores.read_history(known) == ["5", "4", "3"]
@@ -158,7 +158,7 @@ async def test_history_forgets_what_is_too_old_or_too_much(tmp_path):
     await flush(stores, machine, 2)
     assert await stores.read_history(known) == ["new"]
     tagged = await stores.read_history(
-        lambda reader: reader.search(Wanted(tag=("n", "5")), below=99, limit=9)[0]
+        lambda reader: reader.search(HistoryFilter(tag=("n", "5")), below=99, limit=9)[0]
     )
     assert tagged == []
     await stores.close()

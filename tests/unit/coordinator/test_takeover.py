@@ -8,20 +8,20 @@ from collections import Counter
 
 import pytest
 
-from node.coordinator.leader.scheduler import key_of
-from node.coordinator.leader.takeover import TakeOver
-from node.coordinator.operations import Terminate
+from node.coordinator.leader.scheduling.scheduler import key_of
+from node.coordinator.leader.workers.takeover import TakeOver
+from node.coordinator.operations import TerminateOperation
 from node.coordinator.run.commands import Lost
-from node.coordinator.state.effects import Ready
+from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import Stage
 from node.features import schema
-from node.worker.session import Outcomes, Tasks
+from node.language.messages import SegmentResult, StepPolicy
+from node.worker.task_protocol import Outcomes, Tasks
 from raft import Role, RoleChanged
 from raft.errors import Overloaded
 from tests.unit.coordinator.dispatch_rig import cluster_of, only, stays, virtual
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, make_plan, retrying, waits
-from workflow.messages import SegmentResult, StepPolicy
 
 READ = make_plan([Seg(effect="read")], name="read")
 WRITE = make_plan([Seg(effect="write")], name="write")
@@ -31,11 +31,11 @@ FIRST = int(os.environ.get("TAKEOVER_FROM", "1"))
 PLANS = {"read": READ, "write": WRITE, "twice": TWICE, "chain": chain(3)}
 
 
-def machine_ready(name: str) -> Ready:
+def machine_ready(name: str) -> ReadyAttempt:
     plan = chain(1)
     machine = Machine(plan)
     x = machine.start(plan, name)
-    return Ready(x, x, x.attempts[0], 1, machine.state.definitions[x.plan].program)
+    return ReadyAttempt(x, x, x.attempts[0], 1, machine.state.definitions[x.plan].program)
 
 
 @pytest.mark.parametrize(
@@ -56,9 +56,9 @@ def test_an_attempt_that_nobody_reported_certainly_did_not_run_only_if_every_rep
     ready = machine_ready("x")
     takeover.hold(ready)
     for worker, continuous in reports.items():
-        takeover.reported(worker, continuous=continuous)
+        takeover.record_report(worker, continuous=continuous)
     verdict = takeover.decide()
-    assert (verdict.again, verdict.doubtful) == (([ready], []) if certain else ([], [ready]))
+    assert (verdict.not_running, verdict.in_doubt) == (([ready], []) if certain else ([], [ready]))
     assert len(takeover) == 0
 
 
@@ -69,19 +69,19 @@ def test_an_attempt_that_a_removed_member_may_have_is_in_doubt():
     takeover.hold(old)
     takeover.hold(new)
     verdict = takeover.decide()
-    assert (verdict.again, verdict.doubtful) == ([new], [old])
+    assert (verdict.not_running, verdict.in_doubt) == ([new], [old])
 
 
 def test_a_takeover_is_ripe_when_all_have_reported_or_everything_is_taken():
     takeover = TakeOver(["a", "b"])
     ready = machine_ready("x")
     takeover.hold(ready)
-    assert not takeover.is_ripe
+    assert not takeover.can_decide
     assert takeover.take(key_of(ready)) is ready
     assert takeover.take(key_of(ready)) is None
-    assert takeover.is_ripe
+    assert takeover.can_decide
     takeover.decide()
-    assert not takeover.is_ripe
+    assert not takeover.can_decide
 
 
 def ready_of(cluster) -> set[str]:
@@ -171,7 +171,7 @@ async def test_what_was_granted_above_the_window_keeps_its_turn_under_a_new_lead
         cluster.elect("v2")
         await asyncio.sleep(1)
         pool.credits_max = 1
-        cluster.workers["w1"].agent.use(pool)
+        cluster.workers["w1"].agent.set_pool(pool)
         await cluster.until(lambda: pool.frames, 1.0)
         assert [key[0] for key in pool.frames] == [ids[first]]
 
@@ -224,7 +224,7 @@ async def test_results_that_reached_a_deposed_leader_are_sent_to_the_next_one(tm
         cluster.elect("v2")
         assert (await cluster.ended(id)).status == "completed"
         assert len({message.number for message in cluster.net.sent(Outcomes)}) == 1
-        await asyncio.wait_for(cluster.workers["w1"].agent.wait_nothing_owed(), 1)
+        await asyncio.wait_for(cluster.workers["w1"].agent.wait_all_acknowledged(), 1)
 
 
 @virtual
@@ -392,9 +392,9 @@ async def test_a_worker_that_restarted_unseen_puts_the_writes_in_doubt_but_not_t
         lost = await cluster.start("write")
         await cluster.until(lambda: cluster.where(lost) == ["w1"])
         cluster.workers["w2"].pool.credits_max = 10
-        cluster.workers["w2"].agent.use(cluster.workers["w2"].pool)
+        cluster.workers["w2"].agent.set_pool(cluster.workers["w2"].pool)
         cluster.workers["w1"].pool.credits_max = 0
-        cluster.workers["w1"].agent.use(cluster.workers["w1"].pool)
+        cluster.workers["w1"].agent.set_pool(cluster.workers["w1"].pool)
         await asyncio.sleep(0.1)
         kept = await cluster.start("write")
         await cluster.until(lambda: cluster.where(kept) == ["w2"])
@@ -732,6 +732,6 @@ async def test_a_takeover_survives_what_was_terminated_meanwhile(tmp_path):
         cluster.elect("v2")
         await asyncio.sleep(0.1)
         for id in ids[:3]:
-            await cluster.coordinator.operate(id, Terminate())
+            await cluster.coordinator.operate(id, TerminateOperation())
         await asyncio.sleep(5)
         assert failed == []

@@ -9,9 +9,16 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.coordinator.coordinator import Coordinator
-from node.coordinator.operations import Fork, Pause, Resume, Retry, Skip, Terminate
+from node.coordinator.operations import (
+    ForkOperation,
+    PauseOperation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
+    TerminateOperation,
+)
 from node.errors import NotFound
-from node.features.statistics.questions import GetDefinition, GetStatistics
+from node.features.executions.statistics.queries import GetExecutionDefinition, GetStatistics
 from node.tenants import key_of, name_of
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import Rig, running
@@ -49,15 +56,15 @@ BY_ID: dict[str, Callable[[Coordinator, str], Awaitable[object]]] = {
     "history": lambda engine, id: engine.history(id),
     "events": first_event,
     "why": lambda engine, id: engine.why(id),
-    "definition": lambda engine, id: GetDefinition(id).answer(engine),
+    "definition": lambda engine, id: GetExecutionDefinition(id).execute(engine),
     "cancel": lambda engine, id: engine.cancel(id),
     "signal": lambda engine, id: engine.signal(id, "go", b"\xc0"),
-    "pause": lambda engine, id: engine.operate(id, Pause()),
-    "resume": lambda engine, id: engine.operate(id, Resume()),
-    "terminate": lambda engine, id: engine.operate(id, Terminate()),
-    "retry": lambda engine, id: engine.operate(id, Retry()),
-    "skip": lambda engine, id: engine.operate(id, Skip("s0")),
-    "fork": lambda engine, id: engine.operate(id, Fork("f" * 26, "s0")),
+    "pause": lambda engine, id: engine.operate(id, PauseOperation()),
+    "resume": lambda engine, id: engine.operate(id, ResumeOperation()),
+    "terminate": lambda engine, id: engine.operate(id, TerminateOperation()),
+    "retry": lambda engine, id: engine.operate(id, RetryOperation()),
+    "skip": lambda engine, id: engine.operate(id, SkipOperation("s0")),
+    "fork": lambda engine, id: engine.operate(id, ForkOperation("f" * 26, "s0")),
 }
 
 
@@ -81,7 +88,7 @@ async def test_lists_and_figures_have_the_callers_own_only(acme: tuple[Rig, str]
             for narrowed in ({}, {"tag": ("team", "blue")}, {"text": "blue"}):
                 page = await rig.engine.list(**narrowed)  # type: ignore[arg-type]
                 assert [item.id for item in page.items] == there, (tenant, narrowed)
-            statistics = await GetStatistics(3600, 1).answer(rig.engine)
+            statistics = await GetStatistics(3600, 1).execute(rig.engine)
             assert sum(statistics.accepted) == len(there)
 
 

@@ -6,16 +6,16 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from node.coordinator.leader.views import nobody_runs, view_of
+from node.coordinator.leader.reads.views import nobody_runs, view_of
 from node.coordinator.run import commands as c
-from node.coordinator.state.journal import expand
+from node.coordinator.state.cost.usage import DAY_S, UsageLimits, UsageTable
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
-from node.coordinator.state.usage import DAY_S, UsageLimits, UsageTable
-from node.features.statistics.questions import GetUsage
-from node.features.statistics.summary import report_of
+from node.features.executions.statistics.queries import GetUsage
+from node.features.executions.statistics.summary import build_usage_report
+from node.language.messages import USAGE_AMOUNT_MAX, SegmentResult, Usage
 from tests.unit.coordinator.plans import Machine, chain, done, failed, retrying, waits
-from workflow.messages import USED_MAX, SegmentResult, Usage
 
 LIMITS = UsageLimits()
 
@@ -88,7 +88,7 @@ def test_a_report_groups_filters_and_sorts():
         table.add(day * DAY_S, tenant, workflow, Usage(wall), LIMITS, is_first=True)
 
     def lines(**question: object) -> list[tuple[object, ...]]:
-        found = report_of(table.rows, GetUsage(**question), 40.5 * DAY_S)  # type: ignore[arg-type]
+        found = build_usage_report(table.rows, GetUsage(**question), 40.5 * DAY_S)  # type: ignore[arg-type]
         assert found.total.usage.wall_us == sum(line.usage.wall_us for line in found.lines)
         return [(line.day, line.tenant, line.workflow_id, line.usage.wall_us) for line in found.lines]
 
@@ -118,5 +118,5 @@ def test_sums_are_in_the_store_and_in_snapshots(tmp_path: Path):
 def test_nonsense_of_a_runner_cannot_overflow_the_sums():
     table = UsageTable()
     for _ in range(3000):
-        table.add(0.0, "t", "w", Usage(USED_MAX, USED_MAX), LIMITS, is_first=False)
-    assert report_of(table.rows, GetUsage(), 1.0).total.usage.wall_us == USED_MAX
+        table.add(0.0, "t", "w", Usage(USAGE_AMOUNT_MAX, USAGE_AMOUNT_MAX), LIMITS, is_first=False)
+    assert build_usage_report(table.rows, GetUsage(), 1.0).total.usage.wall_us == USAGE_AMOUNT_MAX

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from node.coordinator.run import commands as c
-from node.coordinator.state.effects import Refused
+from node.coordinator.state.effects import CommandRefused
 from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.vault import VaultLimits, VaultRow
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.live import LiveStore
-from node.coordinator.state.vault import VaultLimits, VaultRow
 from tests.unit.coordinator.plans import Machine
 
 
@@ -25,8 +25,8 @@ def answer(machine: Machine, command: c.Command) -> object:
     return machine.do(command).answers[-1]
 
 
-def put(name: str = "TOKEN", value: bytes = b"sealed", **more: object) -> c.PutSealed:
-    return c.PutSealed("shop", "secret", name, value, **more)  # type: ignore[arg-type]
+def put(name: str = "TOKEN", value: bytes = b"sealed", **more: object) -> c.PutVaultRow:
+    return c.PutVaultRow("shop", "secret", name, value, **more)  # type: ignore[arg-type]
 
 
 def test_a_secret_is_replaced_and_keeps_its_age():
@@ -44,7 +44,7 @@ def test_of_two_that_make_the_same_data_key_one_wins():
     machine = Machine()
     answer(machine, put(instead_of=b""))
     refused = answer(machine, put(value=b"mine", instead_of=b""))
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, CommandRefused)
     assert refused.code == "conflict"
     assert isinstance(answer(machine, put(value=b"again", instead_of=b"sealed")), VaultRow)
 
@@ -52,9 +52,9 @@ def test_of_two_that_make_the_same_data_key_one_wins():
 def test_a_data_key_is_never_overwritten_blindly():
     """What is sealed under it would be lost."""
     machine = Machine()
-    answer(machine, c.PutSealed("shop", "key", "k1", b"sealed", b""))
-    refused = answer(machine, c.PutSealed("shop", "key", "k1", b"other"))
-    assert isinstance(refused, Refused)
+    answer(machine, c.PutVaultRow("shop", "key", "k1", b"sealed", b""))
+    refused = answer(machine, c.PutVaultRow("shop", "key", "k1", b"other"))
+    assert isinstance(refused, CommandRefused)
     assert refused.code == "conflict"
 
 
@@ -71,11 +71,11 @@ def test_bounds_refuse():
 
 def test_what_is_deleted_is_gone_and_data_keys_cannot_be():
     machine = Machine()
-    answer(machine, c.PutSealed("shop", "key", "k1", b"sealed", b""))
+    answer(machine, c.PutVaultRow("shop", "key", "k1", b"sealed", b""))
     answer(machine, put())
     assert answer(machine, c.DeleteSecret("shop", "TOKEN")) is None
     refused = answer(machine, c.DeleteSecret("shop", "k1"))
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, CommandRefused)
     assert refused.code == "not_found"
     assert list(machine.state.vault.of_tenant("shop")) == [("key", "k1")]
 

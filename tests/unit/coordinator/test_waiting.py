@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.leader.waits import BURST_S, CALM_S, TREND_S, WaitingClients
+from node.coordinator.leader.admission.waiting_clients import BURST_S, CALM_S, TREND_S, WaitingClients
 from node.errors import Overloaded
+from node.language.messages import StepPolicy
 from tests.unit.coordinator.dispatch_rig import Cluster as Workers
 from tests.unit.coordinator.dispatch_rig import cluster_of, stays, virtual
 from tests.unit.coordinator.plans import Seg, make_plan
-from workflow.messages import StepPolicy
 
 READ = make_plan([Seg(effect="read")], name="read")
 GPU = make_plan([Seg(effect="read", policy=StepPolicy(queue="gpu"))], name="gpu")
@@ -28,7 +28,7 @@ class Cluster:
 
     def __init__(self) -> None:
         self.running = 0
-        self.commands_under_way = 0
+        self.commands_pending = 0
         self.waits_since: float | None = None
 
     def room_for(self, queues: object) -> int:
@@ -51,7 +51,7 @@ class Rig:
         let_in = 0
         for _ in range(count):
             try:
-                self.leave.append(self.clients.let_in(queues, self.now, self.now))
+                self.leave.append(self.clients.admit(queues, self.now, self.now))
                 let_in += 1
             except Overloaded:
                 continue
@@ -122,7 +122,7 @@ def test_in_an_overload_an_empty_queue_lets_in_no_more_than_workers_have_room_fo
     assert rig.after(LOOK_S, waits_s=1.0, count=1) == 0
     rig.cluster.waits_since, rig.cluster.running = None, 5
     assert rig.come(1) == 1, "those under way wait for timers or signals"
-    rig.cluster.commands_under_way = 3
+    rig.cluster.commands_pending = 3
     assert rig.come(1) == 0
 
 
@@ -132,8 +132,8 @@ async def test_a_window_that_a_pause_has_cut_does_not_keep_out_those_who_would_f
         await asyncio.sleep(1)
         scheduler = cluster.coordinator.leader.scheduler
         worker = scheduler.workers["v1"]
-        worker.window.ended(1.0, 0.02, 0.0, 1, 1.0)
-        assert (worker.room, scheduler.room_for(DEFAULT)) == (3, 7)
+        worker.window.on_attempt_ended(1.0, 0.02, 0.0, 1, 1.0)
+        assert (worker.prefetch_limit, scheduler.capacity_for(DEFAULT)) == (3, 7)
 
 
 def test_who_uses_other_queues_does_not_suffer():

@@ -9,16 +9,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader import dispatch
+from node.coordinator.leader.scheduling import dispatcher
 from node.coordinator.settings import Settings
-from node.coordinator.state.levels import LEVEL
-from node.features.rules.state import PutRules
-from node.worker.means import Means
+from node.coordinator.state.feature_levels import LEVEL
+from node.features.access.policies.state import PutPolicies
+from node.language.messages import ControlPlan, StepPolicy
+from node.worker.capabilities import WorkerCapabilities
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain
 from tests.unit.coordinator.rig import FakeWorkers, Rig, running, settle
 from tests.waiting import until
-from workflow.messages import ControlPlan, StepPolicy
 
 CONNECT = 'permit (principal, action == Action::"connect", resource == Host::"a.example:443");'
 SECRET = 'permit (principal, action == Action::"secret", resource);'
@@ -41,7 +41,9 @@ PLANS = {
 async def without_walls(directory: Path) -> AsyncIterator[Rig]:
     settings = Settings(hedge_share=1.0, hedge_retry_s=0.001)
     async with running(directory, PLANS, level=LEVEL, settings=settings) as rig:
-        rig.engine.leader.scheduler.workers["w1"].means = Means(why_no_walls="bwrap is not installed")
+        rig.engine.leader.scheduler.workers["w1"].capabilities = WorkerCapabilities(
+            why_no_sandbox="bwrap is not installed"
+        )
         yield rig
 
 
@@ -49,13 +51,13 @@ def add(rig: Rig, id: str, *, has_walls: bool = True) -> FakeWorkers:
     """A worker that keeps what it gets."""
     workers = FakeWorkers(rig.engine, lambda task: None, id=id)
     rig.engine.leader.attach(id, workers, capacity=50)
-    rig.engine.leader.scheduler.workers[id].means = Means(has_walls=has_walls)
+    rig.engine.leader.scheduler.workers[id].capabilities = WorkerCapabilities(has_sandbox=has_walls)
     return workers
 
 
 async def put(rig: Rig, text: str, tenant: str = "default") -> None:
     known = rig.engine.state.rights.texts.get(tenant)
-    await rig.engine.propose(PutRules(tenant, text, known.revision if known else 0, "ada"))
+    await rig.engine.propose(PutPolicies(tenant, text, known.revision if known else 0, "ada"))
     await settle()
 
 
@@ -89,7 +91,7 @@ async def test_other_rules_and_those_of_other_tenants_ask_for_no_walls(tmp_path)
 
 
 async def test_what_waits_follows_the_first_rule_and_the_end_of_the_last_in_its_order(tmp_path, monkeypatch):
-    monkeypatch.setattr(dispatch, "_SORTED_AT_ONCE", 2)
+    monkeypatch.setattr(dispatcher, "_REQUEUE_BATCH_SIZE", 2)
     async with without_walls(tmp_path) as rig:
         rig.engine.leader.set_capacity("w1", 0)
         ids = [await start(rig) for _ in range(5)]

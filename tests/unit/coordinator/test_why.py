@@ -7,19 +7,19 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.takeover import TakeOver
-from node.coordinator.operations import Pause
+from node.coordinator.leader.workers.takeover import TakeOver
+from node.coordinator.operations import PauseOperation
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.effects import Ready
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.effects import ReadyAttempt
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.members import Member
 from node.errors import NotFound
+from node.language import codec
+from node.language.messages import StepPolicy
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Seg, chain, done, failed, make_plan, retrying, spawns, waits
 from tests.unit.coordinator.rig import running
-from workflow import codec
-from workflow.messages import StepPolicy
 
 ONE = chain(1)
 
@@ -72,7 +72,7 @@ async def test_writes_that_had_their_turn_are_counted_once_whatever_their_priori
         ids = [await started(rig, priority=priority) for priority in (1, 5, 9, 9, 5)]
         leader = rig.engine.leader
         for key in leader.scheduler.waiting_keys()[:3]:
-            leader.dispatching.push(leader.scheduler.withdraw(key), again=True)
+            leader.dispatcher.push(leader.scheduler.withdraw(key), again=True)
         reasons = [await only(rig, id) for id in ids]
         assert [reason.text.partition(";")[0] for reason in reasons] == [
             transcribed("1"),
@@ -96,7 +96,7 @@ async def test_a_queue_without_a_worker_tells_who_would_take_it(tmp_path):
     policy = StepPolicy(queue="gpu", labels={"zone": "a"})
     plan = make_plan([Seg(effect="read", policy=policy)])
     async with running(tmp_path, {"plan": plan}) as rig:
-        member = Member("m1", "h:1", "h:2", "worker", "1", 4, ["gpu"], {"zone": "a"})
+        member = ClusterMember("m1", "h:1", "h:2", "worker", "1", 4, ["gpu"], {"zone": "a"})
         others = {
             "m1": replace(member, up=True, draining=True),
             "m2": replace(member, id="m2", up=False),
@@ -116,7 +116,7 @@ async def test_workers_that_drain_and_workers_without_slots_are_told_apart(tmp_p
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         id = await started(rig)
         assert (await only(rig, id)).code == "no_slots"
-        member = Member("w1", "h:1", "h:2", "worker", "1", 4, None, {}, up=True, draining=True)
+        member = ClusterMember("w1", "h:1", "h:2", "worker", "1", 4, None, {}, up=True, draining=True)
         rig.engine.replica.state.membership.members["w1"] = member
         reason = await only(rig, id)
         assert reason.code == "workers_draining"
@@ -239,7 +239,7 @@ async def test_long_lists_are_cut_and_say_so(tmp_path):
 async def test_a_paused_execution_says_by_whom_and_since_when(tmp_path):
     async with running(tmp_path, {"plan": ONE}, capacity=0) as rig:
         id = await started(rig)
-        await rig.engine.operate(id, Pause("ann", "month end"))
+        await rig.engine.operate(id, PauseOperation("ann", "month end"))
         await settle()
         why = await rig.engine.why(id)
         assert why.text == transcribed("ann")
@@ -264,7 +264,7 @@ async def test_a_take_over_says_who_has_still_to_report(tmp_path):
         state = rig.engine.replica.state
         x = state.executions[id]
         takeover = TakeOver(["n2", "n3"])
-        takeover.hold(Ready(x, x, x.attempts[0], 1, state.definitions[x.plan].program))
+        takeover.hold(ReadyAttempt(x, x, x.attempts[0], 1, state.definitions[x.plan].program))
         rig.engine.leader._takeover = takeover
         reason = await only(rig, id)
         assert (reason.code, reason.detail) == ("take_over", {"awaited": ["n2", "n3"]})
@@ -331,4 +331,4 @@ async def test_every_stage_of_an_attempt_has_a_reason(tmp_path):
         "QUEUED", "ACTIVE", "TIMER", "SIGNAL", "BACKOFF", "LOOP", "CHILD", "HELD", "DEAD", "SLOT", "RATE",
         "BREAKER", "BREAKPOINT",
     }  # fmt: skip
-    assert c.Held is not None
+    assert c.AttemptWithheld is not None

@@ -11,29 +11,29 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from node.caller import Caller, acting_as
-from node.coordinator.leader.why import Reason
+from node.coordinator.leader.reads.why import StepWaitReason
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.access import Quota
-from node.coordinator.state.levels import LEVEL
-from node.offer import Offer
+from node.coordinator.state.auth.access import Quota
+from node.coordinator.state.feature_levels import LEVEL
+from node.language.messages import ControlPlan, Resources, ResourceSize, StepPolicy, Usage
+from node.language.policies.resources import GIB
+from node.resource_offer import ResourceOffer
 from node.worker.messages import TaskFrame, TaskOutcome
 from tests.sim.coordinator import virtual
 from tests.unit.coordinator.plans import Seg, done, failed, make_plan, stopped
 from tests.unit.coordinator.rig import Rig, encode, running, settle
-from workflow.messages import ControlPlan, Resources, Size, StepPolicy, Usage
-from workflow.resources import GIB
 
 
-def size(cpu: float, gib: float, **counts: int) -> Size:
-    return Size(int(cpu * 1000), int(gib * GIB), tuple(sorted(counts.items())))
+def size(cpu: float, gib: float, **counts: int) -> ResourceSize:
+    return ResourceSize(int(cpu * 1000), int(gib * GIB), tuple(sorted(counts.items())))
 
 
 class Step(NamedTuple):
     """A workflow of one step. `needs_gib`: with less it ends for want of memory."""
 
     takes_s: float
-    size: Size | None = None
+    size: ResourceSize | None = None
     effect: str = "read"
     policy: StepPolicy = StepPolicy()
     max_gib: float = 0.0
@@ -51,7 +51,7 @@ class Run(NamedTuple):
     node: str
     began: float
     ended: float
-    size: Size | None
+    size: ResourceSize | None
     id: str
 
 
@@ -99,7 +99,7 @@ class Node:
             result = failed(code="out_of_memory")
         result = replace(result, usage=step.usage or Usage(wall_us, wall_us))
         cluster.runs.append(Run(name, frame.tenant, self.id, began, now, frame.size, key[0]))
-        cluster.leader.reporting.outcomes(self.id, [TaskOutcome(*key, encode(result))])
+        cluster.leader.reports.handle_outcomes(self.id, [TaskOutcome(*key, encode(result))])
         self._free += frame.size is None
         self._fill()
 
@@ -117,9 +117,9 @@ class Cluster:
     def leader(self):
         return self.rig.engine.leader
 
-    def add(self, id: str, offers: Size | None = None, *, slots: int = 1, **labels: str) -> None:
+    def add(self, id: str, offers: ResourceSize | None = None, *, slots: int = 1, **labels: str) -> None:
         self.leader.attach(id, Node(self, id, slots), capacity=1000, labels=labels, slots=slots)
-        self.leader.scheduler.workers[id].offer = offers and Offer(offers, offers.memory)
+        self.leader.scheduler.workers[id].offer = offers and ResourceOffer(offers, offers.memory)
 
     async def start(self, name: str, count: int = 1, tenant: str = "default", **more: Any) -> list[str]:
         requests = [self.rig.request(name, tenant=tenant, **more) for _ in range(count)]
@@ -131,8 +131,8 @@ class Cluster:
     async def quota(self, tenant: str, **fields: Any) -> None:
         await self.rig.engine.propose(c.SetQuota(tenant, Quota(**fields)))
 
-    def lack(self, id: str) -> Reason:
-        return self.leader.scheduler.standing((id, 0, (), 1)).lack
+    def lack(self, id: str) -> StepWaitReason:
+        return self.leader.scheduler.queue_position((id, 0, (), 1)).lack
 
     def of(self, name: str) -> list[Run]:
         return [run for run in self.runs if run.workflow == name]

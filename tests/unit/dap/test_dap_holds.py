@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from cli.dap.editor import Refused
-from cli.dap.holds import Hold
-from cli.dap.variables import STEP, Way
+from cli.debugging.dap.editor import DapRequestError
+from cli.debugging.dap.paused_step import PausedStepThread
+from cli.debugging.dap.variables import STEP_SCOPE, VariablePath
 from tests.transcripts import transcribed
-from thaiyyal.breakpoints import HeldStep
+from thaiyyal.api.debugging.breakpoints import PausedStep
 
 
 class Masking:
@@ -32,13 +32,15 @@ class Masking:
 
 
 async def test_no_mask_gets_into_the_input_of_a_live_step() -> None:
-    hold = Hold(Masking(), HeldStep(execution_id="e", step="charge", path=(), since=""), "order")
-    whole = Way(1, STEP, ("input",))
-    for way, text in ((whole.to("total"), "6"), (whole, "{card: input.card, total: 6}")):
-        with pytest.raises(Refused, check=transcribed()):
-            await hold.change(hold.top, way, text)
-    await hold.change(hold.top, whole, '{"card": "4242", "total": 6}')
-    await hold.change(hold.top, whole.to("total"), "7")
-    with pytest.raises(Refused, check=transcribed()):
-        await hold.change(hold.top, whole.to("card"), "node.order.card")
+    hold = PausedStepThread(
+        Masking(), PausedStep(execution_id="e", step="charge", path=(), since=""), "order"
+    )
+    whole = VariablePath(1, STEP_SCOPE, ("input",))
+    for way, text in ((whole.child("total"), "6"), (whole, "{card: input.card, total: 6}")):
+        with pytest.raises(DapRequestError, check=transcribed()):
+            await hold.edit_input(hold.top, way, text)
+    await hold.edit_input(hold.top, whole, '{"card": "4242", "total": 6}')
+    await hold.edit_input(hold.top, whole.child("total"), "7")
+    with pytest.raises(DapRequestError, check=transcribed()):
+        await hold.edit_input(hold.top, whole.child("card"), "node.order.card")
     assert hold.edited == ({"card": "4242", "total": 7},)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cli.dap.leases import Leases, lease_s_max
+from cli.debugging.dap.leases import BreakpointLeases, lease_s_max
 from tests.transcripts import transcribed
 from thaiyyal.errors import ApiError, Unreachable
 
@@ -20,7 +20,7 @@ class Cluster:
     def __init__(self) -> None:
         self.now, self.is_up, self.added = 0.0, True, 0
         self.ends: dict[str, float] = {}
-        self.leases = Leases(self, "order", None, lambda: self.now)
+        self.leases = BreakpointLeases(self, "order", None, lambda: self.now)
 
     def reached(self) -> None:
         if not self.is_up:
@@ -49,22 +49,22 @@ class Cluster:
 
 async def test_a_breakpoint_is_extended_and_is_added_again_when_it_has_ended_in_an_outage() -> None:
     cluster = Cluster()
-    await cluster.leases.want([CHARGE])
+    await cluster.leases.set_desired([CHARGE])
     for cluster.now in range(0, 600, 5):
-        await cluster.leases.keep()
+        await cluster.leases.renew()
         assert cluster.now + lease_s_max / 2 < cluster.ends["bp-1"] <= cluster.now + lease_s_max
     cluster.now += lease_s_max
-    await cluster.leases.keep()
+    await cluster.leases.renew()
     assert list(cluster.ends) == ["bp-2"]
     assert (await cluster.leases.close(), cluster.ends) == (0, {})
 
 
 async def test_one_that_somebody_has_removed_stays_so() -> None:
     cluster = Cluster()
-    await cluster.leases.want([CHARGE])
+    await cluster.leases.set_desired([CHARGE])
     cluster.ends.clear()
     for cluster.now in (1, 1000):
-        await cluster.leases.keep()
+        await cluster.leases.renew()
     assert (cluster.ends, cluster.leases.leases[CHARGE].refusal) == (
         {},
         transcribed(),
@@ -73,14 +73,14 @@ async def test_one_that_somebody_has_removed_stays_so() -> None:
 
 async def test_what_was_clicked_while_no_node_answered_is_done_when_one_does() -> None:
     cluster = Cluster()
-    await cluster.leases.want([("ship", "")])
+    await cluster.leases.set_desired([("ship", "")])
     cluster.is_up = False
-    await cluster.leases.want([CHARGE])
+    await cluster.leases.set_desired([CHARGE])
     assert cluster.leases.leases[CHARGE].refusal == transcribed("answers")
     with pytest.raises(Unreachable):
-        await cluster.leases.keep()
+        await cluster.leases.renew()
     cluster.is_up = True
-    await cluster.leases.keep()
+    await cluster.leases.renew()
     assert (list(cluster.ends), cluster.leases.leases[CHARGE].refusal) == (["bp-2"], "")
     cluster.is_up = False
     assert await cluster.leases.close() == 1

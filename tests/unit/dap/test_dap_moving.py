@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cli.dap import launching
-from cli.dap.framing import framed
-from node.bundles.file import packed
+from cli.debugging.dap import launch_mode
+from cli.debugging.dap.framing import encode_message
 from node.coordinator import inprocess
 from node.coordinator.replay.timeline import Timeline
 from node.coordinator.state.state import State
+from node.features.debugging.bundles.format.file import pack_bundle
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.dap_rig import ORDER, Editor, Failed, computing, editor, flow, line_of, order_bundle, saved, step
 from tests.transcripts import transcribed
@@ -25,7 +25,7 @@ from tests.transcripts import transcribed
 @contextmanager
 def stepping(folder: Path, bundle: Any, *filters: str, **said: Any) -> Iterator[Editor]:
     """Before the first step."""
-    (folder / "a.tnx").write_bytes(packed(replace(bundle, values=())))
+    (folder / "a.tnx").write_bytes(pack_bundle(replace(bundle, values=())))
     with editor() as e:
         e.begin("launch", {"bundle": str(folder / "a.tnx"), "stopOnEntry": True}, **said)
         e.ask("setExceptionBreakpoints", filters=filters)
@@ -189,8 +189,8 @@ def test_a_loop_that_the_history_sums_up_is_stepped_through_like_any_and_a_run_t
         orders = [
             {"seq": 0, "command": name, "arguments": {"threadId": 1}} for name in ("reverseContinue", "pause")
         ]
-        monkeypatch.setattr(launching, "_STOPS_AT_ONCE", 1)
-        e.line.sendall(b"".join(map(framed, orders)))
+        monkeypatch.setattr(launch_mode, "_STOPS_PER_BATCH", 1)
+        e.line.sendall(b"".join(map(encode_message, orders)))
         assert (e.stop() != "each", e.stopped["reason"]) == (True, "pause")
 
 

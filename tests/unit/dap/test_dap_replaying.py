@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from node.bundles.file import packed
+from node.features.debugging.bundles.format.file import pack_bundle
 from tests.bundles_rig import bundle_of, step_types_of
 from tests.dap_rig import ORDER, Editor, Failed, computing, editor, flow, line_of, project, saved, step
 from tests.transcripts import transcribed
@@ -145,7 +145,7 @@ def test_only_pure_functions_are_stepped_into_and_they_reach_no_network(e: Edito
     bundle = bundle_of(
         flow("f", steps, "a b", "b leaks", "leaks sends", "sends lost"), step_types=step_types_of(**types)
     )
-    (tmp_path / "a.tnx").write_bytes(packed(bundle))
+    (tmp_path / "a.tnx").write_bytes(pack_bundle(bundle))
     (tmp_path / "awkward.py").write_text(AWKWARD)
     config = {"bundle": "a.tnx", "load": ["awkward"], "stopOnEntry": True}
     launched(e, tmp_path, config, supportsStartDebuggingRequest=True)
@@ -196,7 +196,7 @@ def test_only_pure_functions_are_stepped_into_and_they_reach_no_network(e: Edito
 
 
 def test_without_debugpy_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    from cli.dap import debuggee
+    from cli.debugging.dap import debuggee
     from thaiyyal.step_types import describe
 
     monkeypatch.setattr(debuggee, "registered", lambda: {"f": describe(lambda n: n, name="f", effect="pure")})

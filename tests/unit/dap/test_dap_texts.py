@@ -8,21 +8,29 @@ import json
 import pytest
 import yaml
 
-from cli.dap.arguments import Variables
-from cli.dap.editor import Refused, path_of
-from cli.dap.framing import Garbled, Unreadable, framed, read_message
-from cli.dap.lines import StepLines
-from cli.dap.variables import STEP, Shelf, Way, at, part_named, preview, variables_max
+from cli.debugging.dap.arguments import VariablesArguments
+from cli.debugging.dap.editor import DapRequestError, path_of
+from cli.debugging.dap.framing import DapMessageInvalid, DapStreamCorrupt, encode_message, read_message
+from cli.debugging.dap.lines import StepLines
+from cli.debugging.dap.variables import (
+    STEP_SCOPE,
+    VariablePath,
+    VariablePresenter,
+    part_named,
+    preview,
+    value_at_path,
+    variables_max,
+)
+from node.language.loading.source import decode_text, read_source
+from node.language.values import Bytes, from_json
 from tests.dap_rig import ORDER, Failed, editor
 from tests.node_process import ROOT
 from tests.transcripts import Transcribed, transcribed
-from workflow.source import decode_text, read_source
-from workflow.values import Bytes, from_json
 
 
 def test_messages_are_read_one_after_the_other_whatever_else_their_headers_have() -> None:
     other = b"content-type: application/json\ncontent-length: 10\n\n" + '{"a":"é"}'.encode()
-    stream = io.BytesIO(framed({"text": "தையல் \ud800"}) + other)
+    stream = io.BytesIO(encode_message({"text": "தையல் \ud800"}) + other)
     assert [read_message(stream) for _ in range(3)] == [{"text": "தையல் \ud800"}, {"a": "é"}, None]
 
 
@@ -41,14 +49,14 @@ def test_messages_are_read_one_after_the_other_whatever_else_their_headers_have(
 def test_a_stream_that_is_not_the_protocol_is_refused_with_the_reason(
     content: bytes, said: Transcribed
 ) -> None:
-    with pytest.raises(Garbled, check=said):
+    with pytest.raises(DapStreamCorrupt, check=said):
         read_message(io.BytesIO(content))
 
 
 @pytest.mark.parametrize("content", [b"{", b"[]", b"\xff\xfe", b"[" * 100_000], ids=range(4))
 def test_a_message_that_is_no_object_costs_only_itself(content: bytes) -> None:
-    stream = io.BytesIO(b"Content-Length: %d\r\n\r\n%b" % (len(content), content) + framed({}))
-    with pytest.raises(Unreadable):
+    stream = io.BytesIO(b"Content-Length: %d\r\n\r\n%b" % (len(content), content) + encode_message({}))
+    with pytest.raises(DapMessageInvalid):
         read_message(stream)
     assert read_message(stream) == {}
 
@@ -144,18 +152,20 @@ def test_a_file_is_named_by_a_path_or_a_uri() -> None:
 
 
 def test_big_values_are_shown_in_short_and_by_pages() -> None:
-    shelf, way = Shelf(), Way(1, STEP, ("input",))
+    shelf, way = VariablePresenter(), VariablePath(1, STEP_SCOPE, ("input",))
     rows = from_json([{"n": number, "a b": "\x1b[2J"} for number in range(5000)])
-    described = shelf.described(way, rows)
+    described = shelf.describe(way, rows)
     assert (described["indexedVariables"], len(described["value"])) == (5000, 201)
-    page = shelf.page(way, rows, Variables(variables_reference=1, filter="indexed", start=4998, count=100))
+    page = shelf.page(
+        way, rows, VariablesArguments(variables_reference=1, filter="indexed", start=4998, count=100)
+    )
     assert [each["evaluateName"] for each in page] == ["input[4998]", "input[4999]"]
     assert page[0]["value"] == '{"n": 4998, "a b": "\\u001b[2J"}'
-    assert shelf.page(way, rows, Variables(variables_reference=1, filter="named")) == []
-    whole = shelf.page(way, rows, Variables(variables_reference=1))
+    assert shelf.page(way, rows, VariablesArguments(variables_reference=1, filter="named")) == []
+    whole = shelf.page(way, rows, VariablesArguments(variables_reference=1))
     assert (len(whole), whole[-1]["value"][:9]) == (variables_max + 1, "4000 more")
-    assert way.to(3).to("a b").expression == 'input[3]["a b"]'
+    assert way.child(3).child("a b").expression == 'input[3]["a b"]'
     assert part_named({"a\n": 1}, '"a\\n"') == "a\n"
     assert preview(Bytes(b"abc", "text/plain", None)) == "<text/plain, 3 bytes>"
-    with pytest.raises(Refused):
-        at(rows, (5000,))
+    with pytest.raises(DapRequestError):
+        value_at_path(rows, (5000,))

@@ -17,8 +17,8 @@ import jsonschema
 import pytest
 import yaml
 
-from cli.commands.config import reference
-from cli.settings import variable_of
+from cli.server.commands.config import reference
+from cli.server.settings import variable_of
 from node.features.api import routes
 from tests.pods import image
 from tests.unit.deploy.queries import DEPLOY

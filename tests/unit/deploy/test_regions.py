@@ -14,9 +14,9 @@ from typing import Any, Final
 import pytest
 import yaml
 
-from cli.reload import AT_ONCE
-from cli.start_options import node_settings, start_settings
-from node.cluster.survival import Vote, fatal_regions
+from cli.server.reload import RELOADABLE_SETTINGS
+from cli.server.start_options import node_settings, start_settings
+from node.cluster.regions.survival import RegionVote, fatal_regions
 from node.identity.join_tokens import JoinToken
 from node.process.settings import ClusterSettings
 from tests.unit.deploy.queries import DEPLOY
@@ -45,7 +45,11 @@ def built(overlay: str) -> dict[str, Any]:
 
 def read(config: str | Path) -> ClusterSettings:
     with start_settings.make_context("start", ["--config", str(config)]) as context:
-        given = {name: value for name, value in context.params.items() if name not in ("config", *AT_ONCE)}
+        given = {
+            name: value
+            for name, value in context.params.items()
+            if name not in ("config", *RELOADABLE_SETTINGS)
+        }
         return node_settings(**given).cluster
 
 
@@ -69,7 +73,9 @@ def of_first_pod(overlay: str) -> ClusterSettings:
 def check_survival(nodes: list[ClusterSettings]) -> None:
     assert {node.voters for node in nodes} == {len(nodes)}
     assert [node.site.region for node in nodes if node.site.is_witness] == ["ap-south"]
-    assert fatal_regions(Vote(node.site.region, is_witness=node.site.is_witness) for node in nodes) == []
+    assert (
+        fatal_regions(RegionVote(node.site.region, is_witness=node.site.is_witness) for node in nodes) == []
+    )
 
 
 @with_kubectl

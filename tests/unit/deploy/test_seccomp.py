@@ -17,7 +17,7 @@ PROFILE = DEPLOY / "seccomp" / "walls.json"
 MEASURE = """
 import asyncio
 from node.worker.settings import WorkerSettings
-from node.worker.walls.wall import Wall
+from node.worker.sandbox.builder import SandboxBuilder as Wall
 print(asyncio.run(Wall(WorkerSettings()).measure()), end="")
 """
 

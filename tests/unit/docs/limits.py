@@ -19,26 +19,27 @@ from typing import Any, Final
 
 import msgspec
 
-from gossip.settings import Settings as GossipSettings
-from node.api.access_settings import AccessSettings
+from gossip.settings import GossipSettings
+from node.api.auth.settings import AccessSettings
 from node.api.server import ApiSettings
-from node.cluster.autopilot import AutopilotSettings
 from node.cluster.control_settings import ControlSettings
-from node.cluster.engine_server import ServerSettings
-from node.cluster.forward import ForwardSettings
-from node.cluster.name_settings import NameSettings
-from node.cluster.near.keeping_up import PaceSettings
-from node.cluster.near.vicinity import VicinitySettings
+from node.cluster.local_reads.lag_monitor import ReplicaLagSettings
+from node.cluster.local_reads.topology import CutOffSettings
+from node.cluster.membership.autopilot import AutopilotSettings
 from node.cluster.payloads.service import PayloadSettings
-from node.coordinator.leader.remote import RemoteSettings
+from node.cluster.rpc.engine_server import EngineServerSettings
+from node.cluster.rpc.forwarding import ForwardSettings
+from node.cluster.workload_identity_settings import NameSettings
+from node.coordinator.leader.workers.remote_workers import RemoteSettings
 from node.coordinator.settings import FLOW_LIMITS
 from node.coordinator.settings import Settings as CoordinatorSettings
 from node.coordinator.state.limits import Limits
-from node.features.access.background import AccessServiceSettings
-from node.features.step_logs.store import StepLogSettings
-from node.links.settings import ClassLimits, LinkSettings
+from node.features.access.tokens.background import AccessServiceSettings
+from node.features.executions.step_logs.store import StepLogSettings
+from node.language.steps.base import Settings as LanguageSettings
+from node.peers.settings import PeerSettings, TrafficLimits
 from node.process.settings import ClusterSettings, NodeSettings
-from node.sites import NOWHERE
+from node.sites import NO_SITE
 from node.telemetry.tracing import TraceSettings
 from node.worker.agent import AgentSettings
 from node.worker.settings import WorkerSettings
@@ -46,7 +47,6 @@ from raft.journal import JournalSettings
 from raft.settings import Settings as RaftSettings
 from tests.unit.docs.limit_constants import CONSTANTS
 from thaiyyal.client import RetrySettings
-from workflow.steps.base import Settings as LanguageSettings
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
 PAGES: Final = (DOCS / "limits.md", *sorted((DOCS / "reference" / "limits").glob("*.md")))
@@ -136,12 +136,12 @@ CLASSES: Final[Mapping[str, type]] = {
     "autopilot": AutopilotSettings,
     "control": ControlSettings,
     "forward": ForwardSettings,
-    "forward_leader": ServerSettings,
-    "near_reads": PaceSettings,
-    "cut_off": VicinitySettings,
+    "forward_leader": EngineServerSettings,
+    "near_reads": ReplicaLagSettings,
+    "cut_off": CutOffSettings,
     "raft": RaftSettings,
     "journal": JournalSettings,
-    "links": LinkSettings,
+    "links": PeerSettings,
     "gossip": GossipSettings,
     "client": RetrySettings,
 }
@@ -179,7 +179,7 @@ def grouped(cls: type) -> set[type]:
     if cls is not NodeSettings:
         for _, default in _defaults(cls()):
             if isinstance(default, msgspec.Struct) and type(default) not in CLASSES.values():
-                found |= grouped(type(default)) if type(default) is not ClassLimits else {ClassLimits}
+                found |= grouped(type(default)) if type(default) is not TrafficLimits else {TrafficLimits}
     return found
 
 
@@ -222,7 +222,7 @@ def _meanings(cls: type) -> dict[str, str]:
 
 def written(name: str, value: Any) -> str:
     """A default as people write it: `32 MiB`, `5 min`, `200,000`."""
-    if value is None or value in ((), "", {}, NOWHERE):
+    if value is None or value in ((), "", {}, NO_SITE):
         return "none"
     if isinstance(value, bool):
         return "on" if value else "off"

@@ -39,7 +39,7 @@ def row(metric: Metric) -> str:
     if metric.values:
         labels += ": " + ", ".join(metric.values)
     name = metric.name + {"counter": "_total", "info": "_info"}.get(metric.kind, "")
-    return f"| `{name}` | {metric.kind} | {metric.teller} | {labels} | {metric.help} |"
+    return f"| `{name}` | {metric.kind} | {metric.scope} | {labels} | {metric.help} |"
 
 
 def document() -> str:

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import Any, Final
 
-from node.api.openapi.document import document as describe
+from node.api.openapi.document import build_openapi_document as describe
 from node.features.api import routes, schemas, tags
 
 _HEAD: Final = """\

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from node.api.router import Route
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES
 from node.features.api import routes
-from node.rights.permissions import ROLES, RULES
 
 DOCUMENT: Final = Path(__file__).parents[3] / "docs" / "reference" / "permissions.md"
 _REGION: Final = re.compile(r"(<!-- permissions -->\n).*?(<!-- end of permissions -->)", re.DOTALL)
@@ -20,7 +20,7 @@ def renewed(text: str, table: list[Route]) -> str:
         f"| permission | {' | '.join(ROLES)} | what it is for | routes |",
         "| --- |" + " --- |" * (len(ROLES) + 2),
     ]
-    for permission, rule in RULES.items():
+    for permission, rule in PERMISSION_REQUIREMENTS.items():
         has = [
             "yes" if rule.role is None or rule.role in ROLES[: ROLES.index(role) + 1] else ""
             for role in ROLES

@@ -11,12 +11,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
-from workflow.catalogue.functions import functions as described_functions
-from workflow.catalogue.steps import ENTRIES, GROUPS, note_of
-from workflow.level2.shapes import KINDS, DataField, Shape
-from workflow.level2.types import SHAPES
-from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
+from node.language.catalogue.functions import describe_functions as described_functions
+from node.language.catalogue.steps import ENTRIES, GROUPS, field_doc_of
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.shapes import KINDS, DataField, StepShape
+from node.language.v2.step_types import SHAPES
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
 REFERENCE: Final = DOCS / "reference" / "language"
@@ -56,9 +56,9 @@ def fields() -> str:
     return "\n".join(parts)
 
 
-def _field(type_name: str, field: DataField, shape: Shape) -> str:
+def _field(type_name: str, field: DataField, shape: StepShape) -> str:
     name = f"**`{field.name}`**" if field.required else f"`{field.name}`"
-    note = note_of(type_name, field.name, 2)
+    note = field_doc_of(type_name, field.name, 2)
     kind = _KINDS_IN_SHORT.get(field.kind, KINDS[field.kind][0])
     parts = [" or ".join(field.choices or note.choices) or kind]
     if field.least is not None and field.kind != "duration":
@@ -80,7 +80,7 @@ def level1() -> str:
     """Return the table of the step types of language version 1."""
     lines = ["| type | does | fields (**bold**: required) | effect |", "| --- | --- | --- | --- |"]
     for name, step_type in LEVEL1.items():
-        does = _cell(ENTRIES[name].at(1).does)
+        does = _cell(ENTRIES[name].for_version(1).does)
         lines.append(f"| `{name}` | {does} | {_level1_fields(step_type)} | {step_type.effect} |")
     return "\n".join(lines) + "\n"
 

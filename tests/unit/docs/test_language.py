@@ -10,20 +10,20 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
+from node.language import codec
+from node.language.errors import WorkflowError
+from node.language.loading.loader import load
+from node.language.loading.source import read_source
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_local
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionScope
+from node.language.v2.step_types import SHAPES
+from node.language.values import from_json, to_json
 from tests.level2_rig import level2, output
 from tests.unit.docs.tables import DOCS, PAGES, REFERENCE, TABLES, renewed
-from workflow import codec
-from workflow.errors import WorkflowError
-from workflow.execute import run_local
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import Scope
-from workflow.level2.types import SHAPES
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.source import read_source
-from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
-from workflow.values import from_json, to_json
 
 TEXT = "\n".join(page.read_text() for page in PAGES)
 OWN = {
@@ -119,7 +119,7 @@ async def test_a_snippet_does_what_the_document_says(snippet: Snippet) -> None:
 @pytest.mark.parametrize(("given", "text", "expected"), ROWS, ids=[row[1] for row in ROWS])
 def test_an_expression_of_the_document_has_the_value_it_says(given: Any, text: str, expected: str) -> None:
     value = from_json(given)
-    scope = Scope({"input": value, "item": value}, current=value)
+    scope = ExpressionScope({"input": value, "item": value}, current=value)
     if expected.startswith("error"):
         with pytest.raises((ValueError, WorkflowError)):
             compile_expression(text).evaluate(scope)

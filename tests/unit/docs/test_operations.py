@@ -13,16 +13,7 @@ import pytest
 
 from cli.main import commands
 from tests.unit.docs.limit_constants import CONSTANTS
-from tests.unit.docs.limits import (
-    CLASSES,
-    KNOBS,
-    PAGES,
-    grouped,
-    renewed,
-    rows,
-    settings,
-    written,
-)
+from tests.unit.docs.limits import CLASSES, KNOBS, PAGES, grouped, renewed, rows, settings, written
 
 ROOT: Final = Path(__file__).parents[3]
 LIMITS: Final = "\n".join(page.read_text() for page in PAGES)
@@ -91,13 +82,13 @@ def test_every_setting_has_its_reason_beside_it() -> None:
 
 def test_every_class_of_settings_has_a_table() -> None:
     elsewhere = {
-        "Settings": "workflow/steps/base.py",  # docs/cli.md
+        "Settings": "node/language/steps/base.py",  # docs/cli.md
         "RunnerSettings": "node/worker/messages.py",  # WorkerSettings on their way to a runner
     }
     classes = set().union(*map(grouped, CLASSES.values()))
     tabled = {(cls.__name__, inspect.getsourcefile(cls)) for cls in classes}
     found = 0
-    for package in ("node", "raft", "gossip", "workflow", "thaiyyal"):
+    for package in ("node", "raft", "gossip", "thaiyyal"):
         for path in (ROOT / package).rglob("*.py"):
             for name in re.findall(r"^class (\w*(?:Settings|Limits))\b", path.read_text(), re.MULTILINE):
                 if elsewhere.get(name) != str(path.relative_to(ROOT)):

@@ -9,11 +9,11 @@ from typing import Final
 
 import pytest
 
+from node.authorization.evaluator import TENANT, PolicyEvaluator, PolicyResource
+from node.authorization.messages import SANDBOX_NOTE
+from node.authorization.permissions import Permission
+from node.authorization.policies import parse_policies
 from node.caller import Caller
-from node.rights.judge import TENANT, Judge, Thing
-from node.rights.permissions import Permission
-from node.rights.rules import read
-from node.rights.wording import BEHIND_WALLS
 from tests.decisions_rig import deciding, token
 from tests.unit.cli.conftest import Command, command
 
@@ -26,12 +26,12 @@ STEP_PERMISSIONS: Final = (DOCS / "security" / "step-permissions.md").read_text(
 RULES: Final = _BLOCK.findall((DOCS / "security" / "rbac.md").read_text() + STEP_PERMISSIONS)
 PEOPLE: Final = {"ada": "admins", "art": "authors", "fay": "finance"}
 NOW: Final = 1_000_000.0
-REFUND, PAYOUT, OTHER = (Thing("Workflow", name) for name in ("refund", "payout", "other"))
+REFUND, PAYOUT, OTHER = (PolicyResource("Workflow", name) for name in ("refund", "payout", "other"))
 
 
 @pytest.mark.parametrize("text", [*RULES, *_BLOCK.findall(GUIDE)])
 def test_a_rule_of_a_page_is_one(text: str) -> None:
-    assert len(read(text)) == 1
+    assert len(parse_policies(text)) == 1
 
 
 @pytest.mark.parametrize(
@@ -48,10 +48,10 @@ def test_a_rule_of_a_page_is_one(text: str) -> None:
     ],
 )
 def test_the_examples_decide_as_the_page_says(
-    group: str, role: str, permission: Permission, thing: Thing, answer: str
+    group: str, role: str, permission: Permission, thing: PolicyResource, answer: str
 ) -> None:
     assert len(RULES) == 6
-    judge = Judge(["\n".join(RULES)])
+    judge = PolicyEvaluator(["\n".join(RULES)])
     far = Caller("jwt:ann", "default", role, "jwt", "192.0.2.7", groups=(group,), login_at=NOW - 901)
     assert judge.decide(far, role, permission, thing, NOW).answer == answer
     near = Caller("jwt:ann", "default", role, "jwt", "10.20.3.4", groups=(group,), login_at=NOW - 900)
@@ -70,7 +70,7 @@ async def test_why_says_of_a_step_what_the_page_shows(
         monkeypatch.setenv("THAIYYAL_API_TOKEN", token("ada", "admins"))
         _, out, err = await command("access", "rules", "put", str(tmp_path / "shop.cedar"))
         assert _lines(out) == ["bank permit connect", "login permit secret"]
-        assert BEHIND_WALLS in err
+        assert SANDBOX_NOTE in err
         for arguments, printed in shown:
             assert (await command(*arguments.split()))[:2] == (0, printed)
         status, _, err = await command("access", "why", "refund/pay_out", "connect")

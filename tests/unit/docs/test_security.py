@@ -10,9 +10,9 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
+from node.authorization.policies import parse_policies
+from node.authorization.step_evaluator import StepPolicyEvaluator, StepPrincipal
 from node.features.api import routes
-from node.rights.rules import read
-from node.rights.steps import StepJudge, StepName
 from tests.unit.docs.permissions import DOCUMENT, renewed
 
 DOCS: Final = Path(__file__).parents[3] / "docs"
@@ -108,9 +108,9 @@ def test_each_threat_names_a_test_and_each_border_what_is_not_stopped() -> None:
 
 def test_the_rule_that_the_page_gives_a_cluster_brings_walls_and_opens_nothing() -> None:
     [text] = re.findall(r"```cedar\n(.*?)```", (DOCS / "security.md").read_text(), re.DOTALL)
-    judge = StepJudge([text])
-    assert (len(read(text)), judge.has_walls) == (1, True)
+    judge = StepPolicyEvaluator([text])
+    assert (len(parse_policies(text)), judge.requires_sandbox) == (1, True)
     verdict = judge.decide(
-        StepName("shop", "refund", "pay_out"), "connect", "bank.example:443", is_public=True
+        StepPrincipal("shop", "refund", "pay_out"), "connect", "bank.example:443", is_public=True
     )
     assert verdict.answer == "no"

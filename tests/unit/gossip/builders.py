@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from gossip.core import Membership
-from gossip.effects import Ask, Effect, MemberEvent, Send, TableHeard
+from gossip.effects import Effect, MemberEvent, SendDatagram, SendStreamRequest, TableSync
 from gossip.messages import Address, Alive, Member, NodeId, Ping, State
-from gossip.settings import Settings
-from gossip.table import EMPTY, Snapshot
+from gossip.settings import GossipSettings
+from gossip.table import EMPTY, MemberSnapshot
 
 T = TypeVar("T")
-DEFAULTS = Settings()
+DEFAULTS = GossipSettings()
 
 
 def node(name: str) -> NodeId:
@@ -44,12 +44,14 @@ def row(name: str, state: State = State.ALIVE, incarnation: int = 0, **changes: 
 
 def table_of(
     *rows: Member, source: str, push: bool = False, ages: dict[str, float] | None = None
-) -> TableHeard:
-    snapshot = Snapshot(EMPTY, {r.node_id: r for r in rows}, {node(n): s for n, s in (ages or {}).items()})
-    return TableHeard(node(source), instance_of(source), snapshot, push)
+) -> TableSync:
+    snapshot = MemberSnapshot(
+        EMPTY, {r.node_id: r for r in rows}, {node(n): s for n, s in (ages or {}).items()}
+    )
+    return TableSync(node(source), instance_of(source), snapshot, push)
 
 
-def newcomer(me: str = "n1", settings: Settings = DEFAULTS, seed: int = 1) -> Membership:
+def newcomer(me: str = "n1", settings: GossipSettings = DEFAULTS, seed: int = 1) -> Membership:
     return Membership(
         node_id=node(me),
         address=address_of(me),
@@ -61,7 +63,7 @@ def newcomer(me: str = "n1", settings: Settings = DEFAULTS, seed: int = 1) -> Me
 
 
 def membership(
-    peers: Sequence[str] = (), *, me: str = "n1", settings: Settings = DEFAULTS, seed: int = 1
+    peers: Sequence[str] = (), *, me: str = "n1", settings: GossipSettings = DEFAULTS, seed: int = 1
 ) -> Membership:
     """An established core that knows `peers` alive and has told all it had to tell."""
     core = newcomer(me, settings, seed)
@@ -89,11 +91,21 @@ def run_until(core: Membership, until: float) -> list[tuple[float, Effect]]:
 
 def sent(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
     """The messages of one kind among the datagrams, with where they go."""
-    return [(e.address, m) for e in effects if isinstance(e, Send) for m in e.messages if isinstance(m, kind)]
+    return [
+        (e.address, m)
+        for e in effects
+        if isinstance(e, SendDatagram)
+        for m in e.messages
+        if isinstance(m, kind)
+    ]
 
 
 def asked(effects: Sequence[Effect], kind: type[T]) -> list[tuple[Address, T]]:
-    return [(e.address, e.request) for e in effects if isinstance(e, Ask) and isinstance(e.request, kind)]
+    return [
+        (e.address, e.request)
+        for e in effects
+        if isinstance(e, SendStreamRequest) and isinstance(e.request, kind)
+    ]
 
 
 def events(effects: Sequence[Effect]) -> list[tuple[str, str]]:

@@ -5,15 +5,10 @@ from __future__ import annotations
 import pytest
 
 from gossip.awareness import Awareness, failed_probe_delta
+from gossip.dissemination import exchange_interval_s, rejoin_chance, retransmit_limit
 from gossip.errors import SettingsInvalid
-from gossip.settings import Settings
-from gossip.spread import exchange_interval_s, rejoin_chance, retransmit_limit
-from gossip.suspicion import (
-    Suspicion,
-    confirmations_wanted,
-    suspicion_min_s,
-    suspicion_timeout_s,
-)
+from gossip.settings import GossipSettings
+from gossip.suspicion import Suspicion, confirmations_wanted, suspicion_min_s, suspicion_timeout_s
 
 
 @pytest.mark.parametrize(
@@ -49,7 +44,7 @@ def test_suspicion_with_memberlists_defaults(
     [(1, 2.5, 15.0), (5, 2.5, 15.0), (10, 2.5, 15.0), (100, 5.0, 30.0), (10_000, 10.0, 60.0)],
 )
 def test_suspicion_with_our_defaults(members: int, min_s: float, max_s: float) -> None:
-    ours = Settings()
+    ours = GossipSettings()
     shortest = suspicion_min_s(ours.suspicion_mult, members, ours.probe_period_s)
     assert shortest == pytest.approx(min_s)
     assert shortest * ours.suspicion_max_mult == pytest.approx(max_s)
@@ -63,7 +58,7 @@ def test_confirmations_are_wanted_only_when_others_are_left_to_give_them(
     wanted: int, members: int, k: int
 ) -> None:
     """memberlist's defaults want mult - 2 = 2, and so do ours."""
-    assert Settings().suspicion_confirmations == 2
+    assert GossipSettings().suspicion_confirmations == 2
     assert confirmations_wanted(wanted, members) == k
 
 
@@ -163,8 +158,8 @@ def test_a_failed_probe_costs_the_missing_nacks(wanted: int, received: int, delt
 )
 def test_settings_that_contradict_themselves_are_refused(changes: dict[str, float]) -> None:
     with pytest.raises(SettingsInvalid):
-        Settings(**changes)
+        GossipSettings(**changes)
 
 
 def test_settings_at_their_bounds_are_taken() -> None:
-    Settings(probe_timeout_s=0.25, datagram_bytes_max=1200, meta_bytes_max=512, awareness_max=1)
+    GossipSettings(probe_timeout_s=0.25, datagram_bytes_max=1200, meta_bytes_max=512, awareness_max=1)

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.effects import Answer, Ask, AskFailed, CallSeeds, Established, Send, TableHeard
+from gossip.effects import (
+    ContactSeeds,
+    Established,
+    SendDatagram,
+    SendStreamRequest,
+    SendStreamResponse,
+    StreamRequestFailed,
+    TableSync,
+)
+from gossip.encryption import OVERHEAD_BYTES
 from gossip.errors import MetaTooLarge
 from gossip.messages import (
     Ack,
@@ -14,13 +23,12 @@ from gossip.messages import (
     InSync,
     Left,
     Ping,
+    PushAck,
     State,
     Suspect,
-    Taken,
     encode_datagram,
 )
-from gossip.seal import OVERHEAD_BYTES
-from gossip.settings import Settings
+from gossip.settings import GossipSettings
 from tests.unit.gossip.builders import (
     address_of,
     alive,
@@ -49,7 +57,7 @@ def acked(core, until):  # type: ignore[no-untyped-def]
         for address, ping in sent(effects, Ping):
             core.handle(now, Ack(ping.seq, ping.target, 1), address)
         for effect in effects:
-            if isinstance(effect, Ask) and isinstance(effect.request, Compare):
+            if isinstance(effect, SendStreamRequest) and isinstance(effect.request, Compare):
                 core.handle(now, InSync(node("n2"), 1), effect.address)
     return out
 
@@ -85,7 +93,9 @@ def test_no_datagram_is_longer_than_the_bound() -> None:
     for i in range(6, 200):
         core.handle(0.0, alive(f"n{i}", meta=b"x" * (i * 3 % 512)), address_of("n2"))
     longest = max(
-        len(encode_datagram(e.messages)) + OVERHEAD_BYTES for e in acked(core, 3.0) if isinstance(e, Send)
+        len(encode_datagram(e.messages)) + OVERHEAD_BYTES
+        for e in acked(core, 3.0)
+        if isinstance(e, SendDatagram)
     )
     assert 1_300 < longest <= 1_400
 
@@ -99,7 +109,10 @@ def test_the_recently_dead_are_gossiped_to_so_that_they_can_refute() -> None:
     core.handle(31.0, Suspect(node("n9"), node("n1"), 0), address_of("n9"))
     late = [core.on_tick(core.next_deadline()) for _ in range(60)]
     assert not [
-        e for effects in late for e in effects if isinstance(e, Send) and e.address == address_of("n2")
+        e
+        for effects in late
+        for e in effects
+        if isinstance(e, SendDatagram) and e.address == address_of("n2")
     ]
 
 
@@ -107,12 +120,12 @@ def test_a_member_alone_does_not_gossip_into_the_void() -> None:
     core = membership(())
     core.announce(0.0, meta=b"v2")
     run_until(core, 1.0)
-    gossips = [t for t, e in run_until(core, 60.0) if isinstance(e, Send)]
+    gossips = [t for t, e in run_until(core, 60.0) if isinstance(e, SendDatagram)]
     assert gossips == []
 
 
 def test_unknown_members_beyond_the_bound_are_refused_and_counted() -> None:
-    core = membership(PEERS, settings=Settings(members_max=6))
+    core = membership(PEERS, settings=GossipSettings(members_max=6))
     core.handle(0.0, alive("n6"), address_of("n6"))
     assert core.get("n6") is not None
     core.handle(0.0, alive("n7"), address_of("n7"))
@@ -222,7 +235,7 @@ def test_left_is_not_dead_and_comes_back_only_with_a_higher_incarnation() -> Non
 
 
 def test_tombstones_outlive_late_gossip_and_are_forgotten_in_the_end() -> None:
-    core = membership(("n2", "n3"), settings=Settings(tombstone_s=100.0))
+    core = membership(("n2", "n3"), settings=GossipSettings(tombstone_s=100.0))
     core.handle(0.0, Left(node("n2"), 0), address_of("n2"))
     acked(core, 99.0)
     assert core.get("n2") is not None
@@ -232,7 +245,7 @@ def test_tombstones_outlive_late_gossip_and_are_forgotten_in_the_end() -> None:
 
 
 def test_tombstones_are_bounded_and_the_oldest_goes() -> None:
-    core = membership((), settings=Settings(tombstones_max=3))
+    core = membership((), settings=GossipSettings(tombstones_max=3))
     for i in range(2, 6):
         core.handle(float(i), Dead(node("n9"), node(f"n{i}"), 0), address_of("n9"))
     assert core.stats().tombstones == 3
@@ -242,7 +255,7 @@ def test_tombstones_are_bounded_and_the_oldest_goes() -> None:
 
 
 def test_the_age_of_a_tombstone_travels_so_that_nobody_remembers_for_ever() -> None:
-    core = membership(("n2",), settings=Settings(tombstone_s=100.0))
+    core = membership(("n2",), settings=GossipSettings(tombstone_s=100.0))
     heard = table_of(
         row("n7", State.DEAD), row("n8", State.DEAD), source="n2", ages={"n7": 99.0, "n8": 100.0}
     )
@@ -264,7 +277,7 @@ def test_nobody_is_told_of_a_stranger_that_is_dead_as_if_it_had_been_here() -> N
 def test_equal_tables_compare_a_digest_and_send_nothing_more() -> None:
     one, other = membership(("n2",), me="n1"), membership(("n1",), me="n2")
     (answer,) = other.handle(0.0, one.open_exchange())
-    assert answer == Answer(InSync(node("n2"), instance_of("n2")))
+    assert answer == SendStreamResponse(InSync(node("n2"), instance_of("n2")))
     assert one.handle(0.0, answer.response, address_of("n2")) == []
     assert one.stats().exchanges_open == 0
 
@@ -275,10 +288,10 @@ def test_an_exchange_brings_both_tables_to_the_same() -> None:
     other.handle(0.0, alive("n3", 7, b"new"), address_of("n3"))
     (answer,) = other.handle(0.0, one.open_exchange())
     effects = one.handle(0.0, answer.response, address_of("n2"))
-    ((address, push),) = asked(effects, TableHeard)
+    ((address, push),) = asked(effects, TableSync)
     assert address == address_of("n2")
     assert {r.node_id for r in push.snapshot} == {"n4"}, "only what the other lacks"
-    (taken,) = [e for e in other.handle(0.0, push) if isinstance(e, Answer)]
+    (taken,) = [e for e in other.handle(0.0, push) if isinstance(e, SendStreamResponse)]
     assert one.handle(0.0, taken.response, address_of("n2")) == []
     assert one.stats().exchanges_open == 0
     assert {r.node_id: (r.state, r.incarnation) for r in one.members(0.0)} == {
@@ -299,19 +312,23 @@ def test_who_is_dead_elsewhere_is_only_suspected_here_and_may_refute() -> None:
 def test_hearing_of_ones_own_death_in_a_table_is_refuted_in_the_same_exchange() -> None:
     dead = membership(("n2",), me="n1")
     effects = dead.handle(0.0, table_of(row("n1", State.DEAD, 3), source="n2", push=True))
-    (taken,) = [e.response for e in effects if isinstance(e, Answer)]
-    assert isinstance(taken, Taken)
+    (taken,) = [e.response for e in effects if isinstance(e, SendStreamResponse)]
+    assert isinstance(taken, PushAck)
     holder = membership(("n1",), me="n2")
     holder.handle(0.0, Dead(node("n3"), node("n1"), 3), address_of("n3"))
     assert events(holder.handle(0.0, taken, address_of("n1"))) == [("joined", "n1")]
 
 
 def test_exchanges_under_way_are_bounded_and_failures_free_them() -> None:
-    core = membership(PEERS, settings=Settings(exchanges_max=1))
-    asks = [e for _, e in run_until(core, 30.0) if isinstance(e, Ask) and isinstance(e.request, Compare)]
+    core = membership(PEERS, settings=GossipSettings(exchanges_max=1))
+    asks = [
+        e
+        for _, e in run_until(core, 30.0)
+        if isinstance(e, SendStreamRequest) and isinstance(e.request, Compare)
+    ]
     assert len(asks) == 1
     assert core.stats().totals.exchanges_refused > 0
-    core.handle(30.0, AskFailed(asks[0].request))
+    core.handle(30.0, StreamRequestFailed(asks[0].request))
     assert core.stats().exchanges_open == 0
     assert core.stats().totals.exchanges_failed == 1
 
@@ -323,12 +340,12 @@ def test_a_small_cluster_exchanges_every_few_seconds() -> None:
 
 
 def test_a_table_that_stays_the_same_is_compared_less_often_until_it_changes() -> None:
-    core = membership(PEERS, settings=Settings(rest_exchanges=4))
+    core = membership(PEERS, settings=GossipSettings(rest_exchanges=4))
     assert len(asked(acked(core, 25.0), Compare)) == 5
     assert len(asked(acked(core, 105.0), Compare)) == 4
     core.handle(105.0, alive("n3", 7, b"new"), address_of("n3"))
     assert len(asked(acked(core, 130.0), Compare)) == 5
-    core.handle(130.0, AskFailed(core.open_exchange()))
+    core.handle(130.0, StreamRequestFailed(core.open_exchange()))
     assert len(asked(acked(core, 150.0), Compare)) == 4
 
 
@@ -346,7 +363,7 @@ def test_the_smaller_side_calls_the_dead_again_and_again() -> None:
 
 def test_a_member_alone_has_its_seeds_called() -> None:
     core = membership(())
-    calls = [t for t, e in run_until(core, 60.0) if isinstance(e, CallSeeds)]
+    calls = [t for t, e in run_until(core, 60.0) if isinstance(e, ContactSeeds)]
     assert 9 <= len(calls) <= 16
 
 

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 import pytest
 
-from gossip.effects import AskFailed, StreamOnly
+from gossip.effects import StreamOnly, StreamRequestFailed
 from gossip.messages import (
     ANONYMOUS,
     Ack,
@@ -21,7 +21,7 @@ from gossip.messages import (
     StreamPing,
     Suspect,
 )
-from gossip.settings import Settings
+from gossip.settings import GossipSettings
 from tests.unit.gossip.builders import (
     address_of,
     alive,
@@ -36,8 +36,8 @@ from tests.unit.gossip.builders import (
     updates,
 )
 
-T = Settings().probe_period_s
-TIMEOUT = Settings().probe_timeout_s
+T = GossipSettings().probe_period_s
+TIMEOUT = GossipSettings().probe_timeout_s
 PEERS = ("n2", "n3", "n4", "n5")
 
 
@@ -124,7 +124,7 @@ def test_a_relay_without_an_ack_sends_a_nack_after_its_timeout() -> None:
 
 
 def test_relays_under_way_are_bounded() -> None:
-    core = membership(PEERS, settings=Settings(relays_max=2))
+    core = membership(PEERS, settings=GossipSettings(relays_max=2))
     for seq in range(3):
         request = PingReq(seq, node("n2"), node("n3"), address_of("n3"))
         assert len(sent(core.handle(0.0, request, address_of("n2")), Ping)) == (1 if seq < 2 else 0)
@@ -169,7 +169,7 @@ def test_a_stream_that_fails_leaves_the_verdict_to_the_period() -> None:
     core = membership(PEERS)
     now, target, _ = first_ping(core)
     (request,) = [request for _, request in asked(core.on_tick(now + TIMEOUT), StreamPing)]
-    core.handle(now + 0.25, AskFailed(request))
+    core.handle(now + 0.25, StreamRequestFailed(request))
     assert core.get(target).state is State.ALIVE
     core.on_tick(now + T)
     assert core.get(target).state is State.SUSPECT

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from gossip.effects import Answer, Ask, AskFailed, Conflict, Effect, Established, Send, TableHeard
+from gossip.effects import (
+    Effect,
+    Established,
+    IdConflictDetected,
+    SendDatagram,
+    SendStreamRequest,
+    SendStreamResponse,
+    StreamRequestFailed,
+    TableSync,
+)
 from gossip.messages import Ack, Address, Alive, Compare, Dead, InSync, Ping, State, StreamPing
 from tests.unit.gossip.builders import (
     address_of,
@@ -32,7 +41,7 @@ def test_a_newcomer_claims_nothing_before_it_has_heard_of_the_others() -> None:
     assert core.next_deadline() is None
     assert updates(core) == []
     (answer,) = core.handle(0.0, Compare(node("n2"), 1, 5))
-    assert isinstance(answer.response, TableHeard)
+    assert isinstance(answer.response, TableSync)
     assert [r.node_id for r in answer.response.snapshot] == []
 
 
@@ -42,7 +51,7 @@ def test_the_first_answer_joins_and_announces() -> None:
     effects = core.handle(0.0, answer.response, address_of("n2"))
     assert Established in kinds(effects)
     assert sorted(n for change, n in events(effects) if change == "joined") == ["n2", "n3"]
-    ((_, push),) = asked(effects, TableHeard)
+    ((_, push),) = asked(effects, TableSync)
     assert ("joined", "n1") in events(seed.handle(0.0, push))
     assert updates(core) == [alive("n1")], "what everybody knows is not told again"
 
@@ -52,7 +61,7 @@ def test_two_newcomers_that_are_each_others_seeds_join() -> None:
     (answer,) = other.handle(0.0, one.open_exchange())
     effects = one.handle(0.0, answer.response, address_of("n2"))
     assert one.established
-    ((_, push),) = asked(effects, TableHeard)
+    ((_, push),) = asked(effects, TableSync)
     effects = other.handle(0.0, push)
     assert ("joined", "n1") in events(effects)
     ((address, compare),) = asked(effects, Compare)
@@ -65,7 +74,7 @@ def test_two_newcomers_that_are_each_others_seeds_join() -> None:
 def test_a_failed_call_joins_nothing() -> None:
     core = newcomer()
     request = core.open_exchange()
-    assert core.handle(0.0, AskFailed(request)) == []
+    assert core.handle(0.0, StreamRequestFailed(request)) == []
     assert not core.established
 
 
@@ -108,7 +117,7 @@ def test_a_newcomer_whose_id_is_in_use_does_not_start() -> None:
     effects = core.handle(0.0, table_of(rival, row("n2"), source="n2"), address_of("n2"))
     ((_, ping),) = sent(effects, Ping)
     effects = core.handle(0.1, Ack(ping.seq, node("n1"), 555), address_of("n77"))
-    assert effects == [Conflict(node("n1"), address_of("n1"), address_of("n77"), fatal=True)]
+    assert effects == [IdConflictDetected(node("n1"), address_of("n1"), address_of("n77"), fatal=True)]
     core.handle(0.2, InSync(node("n2"), 1), address_of("n2"))
     assert not core.established
     assert run_until(core, 10.0) == []
@@ -118,12 +127,12 @@ def test_the_one_that_was_there_first_reports_both_addresses_and_goes_on() -> No
     core = membership(("n2",))
     ping = Ping(9, node("n1"), 555, node("n1"))
     effects = core.handle(1.0, ping, address_of("n77"))
-    assert Conflict(node("n1"), address_of("n1"), address_of("n77"), fatal=False) in effects
+    assert IdConflictDetected(node("n1"), address_of("n1"), address_of("n77"), fatal=False) in effects
     assert sent(effects, Ack), "the newcomer must hear of us"
     assert core.me.incarnation == 0
     again = core.handle(2.0, ping, address_of("n77"))
-    assert Conflict not in kinds(again), "reported once a minute, not per packet"
-    assert Conflict in kinds(core.handle(61.1, ping, address_of("n77")))
+    assert IdConflictDetected not in kinds(again), "reported once a minute, not per packet"
+    assert IdConflictDetected in kinds(core.handle(61.1, ping, address_of("n77")))
 
 
 def test_two_established_members_with_one_id_do_not_outbid_each_other() -> None:
@@ -132,7 +141,7 @@ def test_two_established_members_with_one_id_do_not_outbid_each_other() -> None:
     effects = core.handle(0.0, claim, address_of("n2"))
     ((_, ping),) = sent(effects, Ping)
     effects = core.handle(0.1, Ack(ping.seq, node("n1"), 555), address_of("n77"))
-    assert effects == [Conflict(node("n1"), address_of("n1"), address_of("n77"), fatal=False)]
+    assert effects == [IdConflictDetected(node("n1"), address_of("n1"), address_of("n77"), fatal=False)]
     assert core.me.incarnation == 0
     run_until(core, 3.0)
     assert core.me.incarnation == 0
@@ -145,7 +154,7 @@ def test_a_seed_that_has_our_id_is_found_out_without_a_table() -> None:
     ((address, ping),) = sent(effects, Ping)
     assert address == address_of("n77")
     effects = core.handle(0.1, Ack(ping.seq, node("n1"), 555), address)
-    assert [e.fatal for e in effects if isinstance(e, Conflict)] == [True]
+    assert [e.fatal for e in effects if isinstance(e, IdConflictDetected)] == [True]
 
 
 def test_an_echo_of_ourselves_is_no_conflict() -> None:
@@ -175,7 +184,7 @@ def test_rows_of_a_table_bring_strangers_with_their_state(state: State) -> None:
 def test_asks_are_answered_before_we_are_established() -> None:
     core = newcomer("n1")
     effects = core.handle(0.0, StreamPing(3, node("n2"), 1, node("n1")))
-    assert [e.response.seq for e in effects if isinstance(e, Answer)] == [3]
+    assert [e.response.seq for e in effects if isinstance(e, SendStreamResponse)] == [3]
     effects = core.handle(0.0, Ping(3, node("n2"), 1, node("n1")), address_of("n2"))
-    assert kinds(effects) == [Send]
-    assert not [e for e in effects if isinstance(e, Ask)]
+    assert kinds(effects) == [SendDatagram]
+    assert not [e for e in effects if isinstance(e, SendStreamRequest)]

@@ -7,8 +7,8 @@ import socket
 
 import pytest
 
-from gossip import listening
-from gossip.listening import bind_everywhere, close_all, is_everywhere
+from gossip import dual_stack
+from gossip.dual_stack import bind_dual_stack, close_all, is_dual_stack_wildcard
 
 KINDS = (socket.SOCK_STREAM, socket.SOCK_DGRAM)
 
@@ -25,12 +25,12 @@ KINDS = (socket.SOCK_STREAM, socket.SOCK_DGRAM)
     ],
 )
 def test_what_means_every_address(host: str, everywhere: bool) -> None:
-    assert is_everywhere(host) == everywhere
+    assert is_dual_stack_wildcard(host) == everywhere
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_both_families_have_the_same_port_and_see_plain_addresses(kind: socket.SocketKind) -> None:
-    sockets = bind_everywhere(kind, 0)
+    sockets = bind_dual_stack(kind, 0)
     try:
         families = [each.family for each in sockets]
         if socket.AF_INET6 not in families:
@@ -40,21 +40,21 @@ def test_both_families_have_the_same_port_and_see_plain_addresses(kind: socket.S
         if kind == socket.SOCK_STREAM:
             sockets[-1].listen()
         with pytest.raises(OSError, match="in use"):
-            bind_everywhere(kind, sockets[0].getsockname()[1])
+            bind_dual_stack(kind, sockets[0].getsockname()[1])
     finally:
         close_all(sockets)
 
 
 @pytest.mark.parametrize("missing", [errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL])
 def test_a_machine_without_ipv6_listens_on_ipv4(missing: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    bind = listening._bind
+    bind = dual_stack._bind
 
     def without_ipv6(family: socket.AddressFamily, *others: object) -> socket.socket:
         if family == socket.AF_INET6:
             raise OSError(missing, "no IPv6 here")
         return bind(family, *others)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(listening, "_bind", without_ipv6)
-    [only] = bind_everywhere(socket.SOCK_STREAM, 0)
+    monkeypatch.setattr(dual_stack, "_bind", without_ipv6)
+    [only] = bind_dual_stack(socket.SOCK_STREAM, 0)
     with only:
         assert only.getsockname()[0] == "0.0.0.0"

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from gossip import codec
-from gossip.effects import TableHeard
-from gossip.errors import Malformed, MetaTooLarge
+from gossip.effects import TableSync
+from gossip.errors import MalformedGossipMessage, MetaTooLarge
 from gossip.messages import (
     ANONYMOUS,
     Ack,
@@ -20,11 +20,11 @@ from gossip.messages import (
     Nack,
     Ping,
     PingReq,
+    PushAck,
     State,
     StreamAck,
     StreamPing,
     Suspect,
-    Taken,
     decode_datagram,
     encode_datagram,
 )
@@ -56,8 +56,8 @@ def test_every_datagram_message_comes_back_equal() -> None:
         StreamAck(1, node("a"), 2),
         Compare(node("a"), 2, 2**64 - 1),
         InSync(node("a"), 2),
-        Taken(node("a"), 2),
-        Taken(node("a"), 2, alive("n1")),
+        PushAck(node("a"), 2),
+        PushAck(node("a"), 2, alive("n1")),
     ],
 )
 def test_every_stream_message_comes_back_equal(message: codec.Request) -> None:
@@ -74,7 +74,7 @@ def test_a_table_comes_back_with_its_ages() -> None:
         ages={"n3": 12.7},
     )
     back = codec.decode(codec.encode(heard))
-    assert isinstance(back, TableHeard)
+    assert isinstance(back, TableSync)
     assert (back.source, back.instance, back.push) == (heard.source, heard.instance, True)
     assert list(back.snapshot) == list(heard.snapshot)
     assert back.snapshot.ages["n3"] == 12.0
@@ -115,7 +115,7 @@ def test_additional_fields_are_ignored() -> None:
     ],
 )
 def test_impossible_contents_are_refused_whole(plain: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedGossipMessage):
         decode_datagram(plain)
 
 
@@ -133,14 +133,14 @@ def test_impossible_contents_are_refused_whole(plain: bytes) -> None:
     ],
 )
 def test_impossible_stream_contents_are_refused(plain: bytes) -> None:
-    with pytest.raises(Malformed):
+    with pytest.raises(MalformedGossipMessage):
         codec.decode(plain)
 
 
 def test_a_table_cannot_claim_a_description_newer_than_its_incarnation() -> None:
     plain = encode([13, "a", 1, [["n1", 1, 1, ["10.0.0.1", 1], b"", 1, 7]]])
     heard = codec.decode(plain)
-    assert isinstance(heard, TableHeard)
+    assert isinstance(heard, TableSync)
     assert [(r.incarnation, r.version) for r in heard.snapshot] == [(1, 1)]
 
 
@@ -170,5 +170,5 @@ def test_metadata_of_a_newer_version_is_read_and_nonsense_is_refused() -> None:
     newer = msgspec.msgpack.decode(encode_meta(NodeMeta(version="9")))
     assert decode_meta(encode([*newer, "new field"])) == NodeMeta(version="9")
     for nonsense in (b"\xc1", b"\xa1\xff", encode({"slots": 1}), encode(["v", [], -1])):
-        with pytest.raises(Malformed):
+        with pytest.raises(MalformedGossipMessage):
             decode_meta(nonsense)

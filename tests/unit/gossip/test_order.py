@@ -5,14 +5,14 @@ from __future__ import annotations
 import random
 from collections import Counter
 
-from gossip.order import ProbeOrder
-from gossip.table import Base, MemberTable
+from gossip.probe_order import ProbeOrder
+from gossip.table import MemberTable, SharedMemberRows
 from tests.unit.gossip.builders import node, row
 
 
 def table(count: int, *, shared: int = 0) -> MemberTable:
     """`count` members, the first `shared` of them in the immutable base."""
-    made = MemberTable(Base({node(f"n{i}"): row(f"n{i}") for i in range(1, shared + 1)}))
+    made = MemberTable(SharedMemberRows({node(f"n{i}"): row(f"n{i}") for i in range(1, shared + 1)}))
     for i in range(shared + 1, count + 1):
         made.put(row(f"n{i}"))
     return made

@@ -8,7 +8,17 @@ from pathlib import Path
 import pytest
 
 from gossip.messages import State
-from gossip.table import EMPTY, TRANSITIONS, Base, MemberTable, Snapshot, When, describes_newer, diagram, wins
+from gossip.table import (
+    EMPTY,
+    TRANSITIONS,
+    IncarnationCondition,
+    MemberSnapshot,
+    MemberTable,
+    SharedMemberRows,
+    diagram,
+    is_newer_description,
+    supersedes,
+)
 from tests.unit.gossip.builders import node, row
 
 A, S, D, L = State.ALIVE, State.SUSPECT, State.DEAD, State.LEFT
@@ -24,30 +34,30 @@ def test_the_table_of_transitions_is_total() -> None:
 def test_a_claim_wins_by_incarnation_then_by_state(held: State, claimed: State, i: int) -> None:
     """SWIM, section 4.2: alive(i) beats only j < i, suspect(i) also alive(i), dead(i) also suspect(i); the
     member's own leave beats all that is said of that incarnation."""
-    assert wins(row("n2", held, 5), claimed, i) == ((i, claimed) > (5, held))
+    assert supersedes(row("n2", held, 5), claimed, i) == ((i, claimed) > (5, held))
 
 
 def test_of_an_unknown_member_all_counts_but_an_accusation() -> None:
-    assert [wins(None, claimed, 3) for claimed in (A, S, D, L)] == [True, False, True, True]
+    assert [supersedes(None, claimed, 3) for claimed in (A, S, D, L)] == [True, False, True, True]
 
 
 def test_left_comes_back_only_with_a_higher_incarnation() -> None:
     left = row("n2", L, 5)
-    assert not wins(left, A, 5)
-    assert wins(left, A, 6)
+    assert not supersedes(left, A, 5)
+    assert supersedes(left, A, 6)
 
 
 def test_descriptions_are_ordered_by_version_and_ties_by_instance() -> None:
     held = row("n2", A, 5, instance=10)
-    assert describes_newer(6, 1, held)
-    assert not describes_newer(4, 99, held)
-    assert not describes_newer(5, 10, held)
-    assert describes_newer(5, 11, held)
+    assert is_newer_description(6, 1, held)
+    assert not is_newer_description(4, 99, held)
+    assert not is_newer_description(5, 10, held)
+    assert is_newer_description(5, 11, held)
 
 
 def test_the_diagram_shows_every_transition_that_can_happen() -> None:
     lines = diagram().splitlines()
-    possible = [rule for rule in TRANSITIONS.values() if rule.when is not When.NEVER]
+    possible = [rule for rule in TRANSITIONS.values() if rule.when is not IncarnationCondition.NEVER]
     assert sum(" --> " in line and "(i)" in line for line in lines) == len(possible)
     assert "    alive --> suspect : suspect(i), i ≥ j / suspected" in lines
 
@@ -60,7 +70,7 @@ def test_the_documented_diagram_is_the_tables() -> None:
 def test_counts_and_digest_follow_every_change() -> None:
     rng = random.Random(7)
     names = [f"n{i}" for i in range(12)]
-    table = MemberTable(Base({node(n): row(n) for n in names[:6]}))
+    table = MemberTable(SharedMemberRows({node(n): row(n) for n in names[:6]}))
     for _ in range(2_000):
         name = node(rng.choice(names))
         held = table.get(name)
@@ -72,7 +82,7 @@ def test_counts_and_digest_follow_every_change() -> None:
 
 
 def test_equal_live_rows_have_equal_digests_whatever_the_order_and_the_tombstones() -> None:
-    one, other = MemberTable(), MemberTable(Base({node("n3"): row("n3", A, 2)}))
+    one, other = MemberTable(), MemberTable(SharedMemberRows({node("n3"): row("n3", A, 2)}))
     for name in ("n1", "n2"):
         one.put(row(name))
     one.put(row("n3", A, 2))
@@ -85,7 +95,7 @@ def test_equal_live_rows_have_equal_digests_whatever_the_order_and_the_tombstone
 
 
 def test_pick_takes_different_accepted_members_and_all_when_few() -> None:
-    table = MemberTable(Base({node(f"n{i}"): row(f"n{i}") for i in range(100)}))
+    table = MemberTable(SharedMemberRows({node(f"n{i}"): row(f"n{i}") for i in range(100)}))
     rng = random.Random(1)
     for _ in range(200):
         picked = table.pick(rng, 3, lambda n: n.endswith("7"))
@@ -96,7 +106,7 @@ def test_pick_takes_different_accepted_members_and_all_when_few() -> None:
 
 
 def test_a_snapshot_does_not_change_when_the_table_does() -> None:
-    table = MemberTable(Base({node("n1"): row("n1")}))
+    table = MemberTable(SharedMemberRows({node("n1"): row("n1")}))
     before = table.snapshot({})
     table.put(row("n1", D, 3))
     table.put(row("n2"))
@@ -105,7 +115,7 @@ def test_a_snapshot_does_not_change_when_the_table_does() -> None:
 
 
 def test_two_views_of_one_base_compare_only_what_either_changed() -> None:
-    base = Base({node(f"n{i}"): row(f"n{i}") for i in range(100)})
+    base = SharedMemberRows({node(f"n{i}"): row(f"n{i}") for i in range(100)})
     one, other = MemberTable(base), MemberTable(base)
     one.put(row("n1", S, 0))
     other.put(row("n2", S, 0))
@@ -116,5 +126,5 @@ def test_two_views_of_one_base_compare_only_what_either_changed() -> None:
 def test_views_without_a_common_base_compare_all() -> None:
     other = MemberTable()
     other.put(row("n2"))
-    heard = Snapshot(EMPTY, {node("n1"): row("n1")}, {})
+    heard = MemberSnapshot(EMPTY, {node("n1"): row("n1")}, {})
     assert sorted(heard.candidates(other)) == ["n1", "n2"]

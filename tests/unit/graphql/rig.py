@@ -10,29 +10,37 @@ from functools import cache
 from typing import Any
 from urllib.parse import parse_qsl
 
-from node.graphql.jobs import conversation
-from node.graphql.messages import CURSOR, Ask, Done, Job, Reply, Request, Subscribed
-from node.graphql.plan import Documents
+from node.features.graphql.resolver.jobs import run_job
+from node.features.graphql.resolver.messages import (
+    CURSOR_OPERATION,
+    GraphqlJob,
+    JobDone,
+    OperationBatch,
+    OperationReply,
+    OperationRequest,
+    SubscriptionSpec,
+)
+from node.features.graphql.resolver.plan import DocumentCache
 from tests.unit.graphql.schema_file import openapi, schema
 
-Node = Callable[[Request], Any]
+Node = Callable[[OperationRequest], Any]
 
 
 @cache
-def documents() -> Documents:
-    return Documents(schema())
+def documents() -> DocumentCache:
+    return DocumentCache(schema())
 
 
-def problem(status: int, code: str) -> Reply:
+def problem(status: int, code: str) -> OperationReply:
     body = {"status": status, "code": code, "detail": f"it is {code}", "what_to_do": "Do something."}
-    return Reply(status, json.dumps(body).encode())
+    return OperationReply(status, json.dumps(body).encode())
 
 
-def reply_of(answer: Any) -> Reply:
-    return answer if isinstance(answer, Reply) else Reply(200, json.dumps(answer).encode())
+def reply_of(answer: Any) -> OperationReply:
+    return answer if isinstance(answer, OperationReply) else OperationReply(200, json.dumps(answer).encode())
 
 
-def query_of(request: Request) -> dict[str, str]:
+def query_of(request: OperationRequest) -> dict[str, str]:
     return dict(parse_qsl(request.query))
 
 
@@ -41,7 +49,7 @@ class Ran:
     """`asks`: what was wanted of the node, level by level."""
 
     ending: Any = None
-    asks: list[Ask] = field(default_factory=list)
+    asks: list[OperationBatch] = field(default_factory=list)
 
     @property
     def data(self) -> Any:
@@ -63,9 +71,9 @@ def run(
     clock: Callable[[], float] = lambda: 0.0,
     **job: Any,
 ) -> Ran:
-    given = Job(text=text, variables=json.dumps(variables).encode(), request_id="r1", **job)
-    talk, ran, replies = conversation(documents(), given, clock), Ran(), None
-    while not isinstance(ran.ending, Done | Subscribed):
+    given = GraphqlJob(text=text, variables=json.dumps(variables).encode(), request_id="r1", **job)
+    talk, ran, replies = run_job(documents(), given, clock), Ran(), None
+    while not isinstance(ran.ending, JobDone | SubscriptionSpec):
         try:
             ran.asks.append(ask := talk.send(replies))
             replies = [reply_of((node or made_up)(request)) for request in ask.requests]
@@ -76,7 +84,13 @@ def run(
 
 @cache
 def _answers() -> dict[str, Any]:
-    found = {CURSOR: {"type": "object", "properties": {"cursor": {"type": "string"}}, "required": ["cursor"]}}
+    found = {
+        CURSOR_OPERATION: {
+            "type": "object",
+            "properties": {"cursor": {"type": "string"}},
+            "required": ["cursor"],
+        }
+    }
     for methods in openapi()["paths"].values():
         for entry in methods.values():
             content = entry["responses"][min(entry["responses"])].get("content", {})
@@ -84,7 +98,7 @@ def _answers() -> dict[str, Any]:
     return found
 
 
-def made_up(request: Request, *, faults: float = 0.0) -> Any:
+def made_up(request: OperationRequest, *, faults: float = 0.0) -> Any:
     """An answer as the OpenAPI document describes it, the same for the same thing. `faults`: so many are problems, and
     so many of the values in the others are missing."""
     rng = random.Random(repr((request.operation, request.path, request.query)))

@@ -10,19 +10,19 @@ from typing import Any
 
 from graphql import GraphQLSchema
 
-from node.api.openapi.document import document
+from node.api.openapi.document import build_openapi_document
 from node.features.api import routes, schemas, tags
-from node.graphql.federation import text_of
-from node.graphql.schema import schema_of
+from node.features.graphql.resolver.federation import print_sdl
+from node.features.graphql.resolver.schema import schema_of
 
 ROOT = Path(__file__).resolve().parents[3]
-PATH = ROOT / "node" / "graphql" / "schema.graphql"
+PATH = ROOT / "node/features/graphql/resolver/schema.graphql"
 
 
 @cache
 def openapi() -> dict[str, Any]:
     """As the process is given it."""
-    return json.loads(json.dumps(document(routes(), schemas(), tags(), version="")))
+    return json.loads(json.dumps(build_openapi_document(routes(), schemas(), tags(), version="")))
 
 
 @cache
@@ -32,4 +32,4 @@ def schema() -> GraphQLSchema:
 
 
 if __name__ == "__main__":
-    PATH.write_text(text_of(schema()))
+    PATH.write_text(print_sdl(schema()))

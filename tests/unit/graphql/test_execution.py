@@ -20,10 +20,10 @@ from graphql import (
     parse,
 )
 
-from node.graphql import execution
-from node.graphql.failures import Failure
-from node.graphql.fields import TYPE, Asking
-from node.graphql.messages import News, Reply, Request
+from node.features.graphql.resolver import execution
+from node.features.graphql.resolver.failures import GraphqlFailure
+from node.features.graphql.resolver.fields import TYPE, ResolverContext
+from node.features.graphql.resolver.messages import ChangeBatch, OperationReply, OperationRequest
 from tests.transcripts import transcribed
 from tests.unit.graphql.rig import documents, made_up, problem, query_of, reply_of, run
 from tests.unit.graphql.schema_file import schema
@@ -36,7 +36,7 @@ PAGE = """{ changesCursor executions(first: 20, status: FAILED) { edges { node {
 def of_executions(count: int):
     """A node with so many, of two workflows."""
 
-    def node(request: Request):
+    def node(request: OperationRequest):
         answer = made_up(request)
         if request.operation == "listExecutions":
             answer["executions"] = [{**answer["executions"][0], "id": f"x{at}"} for at in range(count)]
@@ -83,7 +83,7 @@ def test_steps_are_read_and_marked_values_opened_only_where_they_are_selected(
 
 
 def test_a_forbidden_field_is_null_and_the_rest_stands() -> None:
-    def node(request: Request):
+    def node(request: OperationRequest):
         return problem(403, "forbidden") if request.operation == "getWorkflow" else of_executions(1)(request)
 
     ran = run("{ executions { nodes { id\n  workflow { id } } } }", node)
@@ -99,7 +99,7 @@ def test_a_forbidden_field_is_null_and_the_rest_stands() -> None:
 
 
 def test_of_a_line_that_cannot_be_read_whole_what_the_list_had_stands() -> None:
-    def node(request: Request):
+    def node(request: OperationRequest):
         return (
             problem(404, "not_found") if request.operation == "getExecution" else of_executions(150)(request)
         )
@@ -113,7 +113,7 @@ def test_of_a_line_that_cannot_be_read_whole_what_the_list_had_stands() -> None:
 
 
 def test_mutations_run_one_after_the_other_each_with_all_below_it_and_go_on_after_one_that_fails() -> None:
-    def node(request: Request):
+    def node(request: OperationRequest):
         return problem(404, "not_found") if request.operation == "deleteWorkflow" else made_up(request)
 
     ran = run(
@@ -174,13 +174,13 @@ def test_a_query_has_as_much_more_time_as_it_asks_to_wait() -> None:
 
 
 def test_half_a_character_in_a_kept_workflow_spoils_no_answer() -> None:
-    body = json.dumps({**made_up(Request("getWorkflow")), "workflow": {"name": "\ud83d!"}}).encode()
-    ran = run('{ workflow(id: "w") { definition } }', lambda _: Reply(200, body))
+    body = json.dumps({**made_up(OperationRequest("getWorkflow")), "workflow": {"name": "\ud83d!"}}).encode()
+    ran = run('{ workflow(id: "w") { definition } }', lambda _: OperationReply(200, body))
     assert ran.data == {"workflow": {"definition": {"name": "?!"}}}
 
 
 def test_what_looks_like_a_hidden_execution_is_not_there_also_for_who_may_read_no_such_workflow() -> None:
-    def node(request: Request):
+    def node(request: OperationRequest):
         return problem(404, "not_found") if request.operation == "getExecution" else problem(403, "forbidden")
 
     assert run(f'{{ node(id: "{"0" * 26}") {{ id }} }}', node).errors == []
@@ -190,10 +190,10 @@ def test_what_looks_like_a_hidden_execution_is_not_there_also_for_who_may_read_n
 # ---- lists ------------------------------------------------------------------------------------------------------
 
 
-def sparse(request: Request):
+def sparse(request: OperationRequest):
     """Of 1,000 every hundredth matches, and a page looks through 70."""
     asked = query_of(request)
-    begin, line = int(asked.get("cursor", 0)), made_up(Request("listExecutions"))["executions"][0]
+    begin, line = int(asked.get("cursor", 0)), made_up(OperationRequest("listExecutions"))["executions"][0]
     found = [at for at in range(begin + 1, min(begin + 70, 1000) + 1) if at % 100 == 0][: int(asked["limit"])]
     lines = [{**line, "id": f"x{at}", "cursor": str(at)} for at in found]
     return {"executions": lines, "cursor": str(begin + 70) if begin + 70 < 1000 else None}
@@ -248,21 +248,21 @@ def test_subscriptions_that_differ_in_their_cursor_or_their_spelling_alone_are_e
 
 
 def test_a_thing_that_cannot_be_read_makes_the_message_say_missed_and_one_that_is_gone_does_not() -> None:
-    def node(request: Request):
+    def node(request: OperationRequest):
         return {"a": problem(404, "not_found"), "b": problem(503, "key_missing")}.get(
             request.path[0]
         ) or made_up(request)
 
     text = "subscription { changes { missed executions { id } } }"
-    gone = run(text, node, news=News("c", executions=["a", "x"]))
+    gone = run(text, node, news=ChangeBatch("c", executions=["a", "x"]))
     assert (gone.data["changes"], gone.errors) == ({"missed": False, "executions": [{"id": "x"}]}, [])
-    unread = run(text, node, news=News("c", executions=["b", "x"]))
+    unread = run(text, node, news=ChangeBatch("c", executions=["b", "x"]))
     assert unread.data["changes"] == {"missed": True, "executions": [{"id": "x"}]}
     assert [each["extensions"]["code"] for each in unread.errors] == ["key_missing"]
 
 
 def test_who_has_not_selected_missed_is_told_by_an_error() -> None:
-    ran = run("subscription { changes { cursor } }", news=News("c", missed=True))
+    ran = run("subscription { changes { cursor } }", news=ChangeBatch("c", missed=True))
     assert [each["extensions"]["code"] for each in ran.errors] == ["missed"]
 
 
@@ -270,7 +270,7 @@ def test_queues_are_news_only_when_what_is_selected_of_them_differs() -> None:
     def told(waiting: int, slots: int, seen: dict):
         answer = {"queues": [{"name": "q", "waiting": waiting, "slots": slots}]}
         text = "subscription { changes { queues { waiting } } }"
-        return run(text, lambda _: answer, news=News("c", looks=["queues"], seen=seen))
+        return run(text, lambda _: answer, news=ChangeBatch("c", looks=["queues"], seen=seen))
 
     first = told(1, 1, {})
     same, other = told(1, 2, first.ending.seen), told(2, 1, first.ending.seen)
@@ -337,21 +337,21 @@ def by_graphql_core(text: str, variables: dict, node):
     document = documents().read(text)
     root = document.plan(document.operation(None), variables).root
 
-    def answer(request: Request):
-        return execution._answer_of(reply_of(node(request)))
+    def answer(request: OperationRequest):
+        return execution._decode_reply(reply_of(node(request)))
 
     def resolve(parent, info, **arguments):
         found, chosen = parent
         [selected] = [each for each in chosen.fields if each.key == info.path.key]
-        how = selected.how
-        has_failed = isinstance(found, dict) and isinstance(found.get("failed"), Failure)
-        if has_failed and how.prop in chosen.whole.props and how.prop not in found:
+        how = selected.resolver
+        has_failed = isinstance(found, dict) and isinstance(found.get("failed"), GraphqlFailure)
+        if has_failed and how.prop in chosen.detail_loader.props and how.prop not in found:
             raise found["failed"]
         if how.read is None:
             return paired(
                 how.get(found, arguments) if how.get else found.get(how.prop), selected, info.return_type
             )
-        reading, answers = how.read(found, Asking(selected, arguments, lambda: True, [])), None
+        reading, answers = how.read(found, ResolverContext(selected, arguments, lambda: True, [])), None
         try:
             while True:
                 answers = list(map(answer, reading.send(answers)))
@@ -360,14 +360,14 @@ def by_graphql_core(text: str, variables: dict, node):
 
     def paired(value, selected, kind):
         kind = get_nullable_type(kind)
-        if value is None or not selected.below:
+        if value is None or not selected.selections:
             return value
         if hasattr(kind, "of_type"):
             return [paired(each, selected, kind.of_type) for each in value]
-        chosen = selected.below[value[TYPE] if is_abstract_type(kind) else kind.name]
-        if chosen.whole is not None and chosen.whole.lacks(value, chosen):
-            whole = answer(chosen.whole.request(value, chosen))
-            value = {**value, **({"failed": whole} if isinstance(whole, Failure) else whole)}
+        chosen = selected.selections[value[TYPE] if is_abstract_type(kind) else kind.name]
+        if chosen.detail_loader is not None and chosen.detail_loader.lacks(value, chosen):
+            whole = answer(chosen.detail_loader.request(value, chosen))
+            value = {**value, **({"failed": whole} if isinstance(whole, GraphqlFailure) else whole)}
         return value, chosen
 
     return execute_sync(

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.api.problems import ApiError
-from node.coordinator.feed import Feed
+from node.api.responses.problems import ApiError
+from node.coordinator.change_feed import ChangeFeed
 from node.coordinator.state.effects import no_effects
+from node.features.graphql.change_tracker import ChangeTracker
 from node.features.graphql.cursors import cursor_of, index_of
-from node.features.graphql.questions import Look
-from node.features.graphql.watch import Watch
+from node.features.graphql.queries import ChangeSummary
 
 
 def touching(*ids: str):
@@ -30,10 +30,10 @@ def touching(*ids: str):
 def test_behind_a_cursor_comes_every_change_or_the_word_that_the_ring_is_too_short(
     entries, ring, piece
 ) -> None:
-    feed = Feed(since=0, bytes_max=ring)
+    feed = ChangeFeed(since=0, bytes_max=ring)
     for index, batches in enumerate(entries, start=1):
         for ids in batches:
-            feed.note(index, touching(*ids))
+            feed.record(index, touching(*ids))
         assert feed.bytes <= ring
     for after in range(len(entries) + 1):
         if feed.piece(after, len(entries), piece) is None:
@@ -53,10 +53,10 @@ def test_behind_a_cursor_comes_every_change_or_the_word_that_the_ring_is_too_sho
 
 
 def test_a_ring_that_is_not_full_forgets_nothing_and_keeps_nothing_of_entries_that_change_nothing() -> None:
-    feed = Feed(since=7)
-    feed.note(8, no_effects())
+    feed = ChangeFeed(since=7)
+    feed.record(8, no_effects())
     assert feed.bytes == 0
-    feed.note(9, touching("a"))
+    feed.record(9, touching("a"))
     assert (feed.since, feed.piece(6, 9, 100), len(feed.piece(7, 9, 100).batches)) == (7, None, 1)
 
 
@@ -75,15 +75,15 @@ def test_any_other_text_is_refused_or_of_no_log(text: str) -> None:
 
 
 def test_a_node_knows_whom_a_change_may_concern_and_says_so_of_all_where_it_does_not() -> None:
-    watch, kinds = Watch(), ("executions",)
-    watch.take(Look(10))
-    watch.take(Look(12, [("executions", "t", "w")]))
-    watch.take(Look(15, [("workflows", "t", "v")]))
+    watch, kinds = ChangeTracker(), ("executions",)
+    watch.update(ChangeSummary(10))
+    watch.update(ChangeSummary(12, [("executions", "t", "w")]))
+    watch.update(ChangeSummary(15, [("workflows", "t", "v")]))
     assert watch.may_have_changed(10, kinds, "t", None)
     assert watch.may_have_changed(11, kinds, "t", "w")
     assert not watch.may_have_changed(12, kinds, "t", "w")
     assert not watch.may_have_changed(10, kinds, "t", "v")
     assert not watch.may_have_changed(10, kinds, "other", None)
     assert watch.may_have_changed(9, kinds, "other", None)
-    watch.take(Look(900, None))
+    watch.update(ChangeSummary(900, None))
     assert watch.may_have_changed(15, kinds, "other", None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from graphql import get_introspection_query
 
-from node.graphql import limits
+from node.features.graphql.resolver import limits
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.graphql.rig import run
 

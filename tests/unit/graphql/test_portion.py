@@ -2,26 +2,26 @@
 
 import pytest
 
+from node.features.graphql.batch_size import AdaptiveBatchSize
 from node.features.graphql.changes import TRIES_MAX
-from node.features.graphql.portion import Portion
 
 LOOKS_PER_S = 5
 
 
 def behind_after_five_minutes(things_max: int, per_s: int, *, fails_first: int, fits: int) -> int:
     """A try that fails costs as many seconds as have failed in a row."""
-    portion, behind, failures, pause = Portion(), 0, 0, 0
+    portion, behind, failures, pause = AdaptiveBatchSize(), 0, 0, 0
     for _ in range(300 * LOOKS_PER_S):
         behind += per_s // LOOKS_PER_S
         if pause := max(pause - 1, 0):
             continue
         things = min(portion.of(things_max), behind)
         if fails_first or things > fits:
-            portion, fails_first, failures = portion.cut(failures), max(fails_first - 1, 0), failures + 1
+            portion, fails_first, failures = portion.reduced(failures), max(fails_first - 1, 0), failures + 1
             pause = failures * LOOKS_PER_S
         else:
             behind, failures = behind - things, 0
-            portion = portion.grown() if behind else Portion()
+            portion = portion.grown() if behind else AdaptiveBatchSize()
     return behind
 
 
@@ -36,10 +36,10 @@ def test_so_does_one_whose_big_messages_never_fit() -> None:
 
 
 def test_the_last_try_has_next_to_nothing_but_never_nothing() -> None:
-    portion = Portion()
+    portion = AdaptiveBatchSize()
     for failures in range(TRIES_MAX - 1):
-        portion = portion.cut(failures)
+        portion = portion.reduced(failures)
     assert portion.of(1000) == 1
     for _ in range(1000):
-        portion = portion.cut(2)
+        portion = portion.reduced(2)
     assert portion.of(1) == 1

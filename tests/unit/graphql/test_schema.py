@@ -19,10 +19,10 @@ from graphql import (
 
 from benchmarks.history import LAST_RELEASE, source_of
 from node.features.api import routes
-from node.graphql import names
-from node.graphql.federation import text_of
-from node.graphql.paging import PAGED
-from node.graphql.schema import schema_of
+from node.features.graphql.resolver import names
+from node.features.graphql.resolver.federation import print_sdl
+from node.features.graphql.resolver.pagination import PAGED
+from node.features.graphql.resolver.schema import schema_of
 from tests.transcripts import transcribed
 from tests.unit.graphql.schema_file import PATH, openapi, schema
 
@@ -54,14 +54,14 @@ def resolved(given: dict) -> list[dict]:
 
 def test_every_operation_has_its_field_or_its_reason() -> None:
     assert OPERATIONS.keys() == {route.name for route in routes()}
-    assert {name for name in OPERATIONS if not fields_of(name)} == names.LEFT_OUT.keys()
-    assert all(len(reason) > 15 for reason in names.LEFT_OUT.values())
+    assert {name for name in OPERATIONS if not fields_of(name)} == names.EXCLUDED_OPERATIONS.keys()
+    assert all(len(reason) > 15 for reason in names.EXCLUDED_OPERATIONS.values())
 
 
 def test_what_has_a_field_is_no_file_and_no_upload() -> None:
     """A new route of that kind would get a field by the rules, which could only fail."""
     for route in routes():
-        if route.name not in names.LEFT_OUT and route.name not in names.STREAMS:
+        if route.name not in names.EXCLUDED_OPERATIONS and route.name not in names.STREAMS:
             assert route.content.split(", ")[0].endswith(("json", "text/plain", "pem-file")), route.name
             assert "ndjson" not in route.content, route.name
             assert not route.any_body or route.name == "sendEvents", route.name
@@ -74,7 +74,7 @@ def test_nothing_that_changes_something_is_a_query() -> None:
             any(each is query for each in fields_of(route.name) for query in queries)
             and route.method != "GET"
         ):
-            assert route.is_dry_run or route.asks.endswith(":read"), route.name
+            assert route.is_dry_run or route.permission_name.endswith(":read"), route.name
 
 
 def test_every_list_that_goes_on_by_a_cursor_is_a_connection() -> None:
@@ -89,11 +89,11 @@ def test_every_list_that_goes_on_by_a_cursor_is_a_connection() -> None:
 def test_every_parameter_and_every_property_of_a_body_is_an_argument() -> None:
     by_selection = {("getExecution", "steps"), ("getExecution", "inputs"), ("getDeadLetter", "inputs")}
     for name, (_, entry) in OPERATIONS.items():
-        if name in names.LEFT_OUT or name in names.STREAMS:
+        if name in names.EXCLUDED_OPERATIONS or name in names.STREAMS:
             continue
         arguments = {each.out_name for field in fields_of(name) for each in field.args.values()}
         wanted = {each["name"] for each in entry.get("parameters", ()) if each["in"] != "header"}
-        wanted -= {*names.NOT_ASKED, *(each for owner, each in by_selection if owner == name)}
+        wanted -= {*names.EXCLUDED_PARAMETERS, *(each for owner, each in by_selection if owner == name)}
         wanted -= {"limit", PAGED[name].after} if name in PAGED else set()
         if body := entry.get("requestBody"):
             [given] = resolved(body["content"]["application/json"]["schema"])
@@ -164,7 +164,7 @@ def test_each_property_of_each_answer_has_its_counterpart() -> None:
 
 
 def test_the_file_is_what_the_code_makes() -> None:
-    assert PATH.read_text() == text_of(schema()), "run: python -m tests.unit.graphql.schema_file"
+    assert PATH.read_text() == print_sdl(schema()), "run: python -m tests.unit.graphql.schema_file"
     assert not validate_schema(schema())
 
 

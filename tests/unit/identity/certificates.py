@@ -6,25 +6,27 @@ import ssl
 from datetime import datetime
 from pathlib import Path
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.identity import Identity, load_ca_key, load_identity
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, load_ca_key, load_identity
 
 
-def authority_of(data_dir: Path) -> Authority:
+def authority_of(data_dir: Path) -> CertificateAuthority:
     identity, key = load_identity(data_dir), load_ca_key(data_dir)
     assert identity is not None
     assert key is not None
-    return Authority.from_pem(identity.ca_cert, key)
+    return CertificateAuthority.from_pem(identity.ca_cert, key)
 
 
 def member(
-    founder: tuple[Path, Identity], node_id: str, *, days: int = 365, now: datetime | None = None
-) -> Identity:
+    founder: tuple[Path, NodeIdentity], node_id: str, *, days: int = 365, now: datetime | None = None
+) -> NodeIdentity:
     """Another node of the founder's cluster."""
     directory, identity = founder
     key, csr = make_key_and_csr(node_id)
     certificate = authority_of(directory).sign(csr, node_id, days, now=now)
-    return Identity(node_id, identity.cluster_id, identity.ca_cert, certificate, key, identity.gossip_keys)
+    return NodeIdentity(
+        node_id, identity.cluster_id, identity.ca_cert, certificate, key, identity.gossip_keys
+    )
 
 
 def handshake(

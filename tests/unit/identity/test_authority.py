@@ -10,8 +10,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from node.errors import RequestInvalid
 from node.identity.authority import (
     PEM_BYTES_MAX,
-    Authority,
     AuthorityInvalid,
+    CertificateAuthority,
     CsrInvalid,
     certificate_node_id,
     check_node_id,
@@ -29,11 +29,11 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 @pytest.fixture(scope="module")
-def authority() -> Authority:
-    return Authority.found("c1", now=NOW)
+def authority() -> CertificateAuthority:
+    return CertificateAuthority.create("c1", now=NOW)
 
 
-def test_the_name_comes_from_the_signer_and_not_from_the_request(authority: Authority):
+def test_the_name_comes_from_the_signer_and_not_from_the_request(authority: CertificateAuthority):
     _, csr = make_key_and_csr("somebody-else")
     certificate = read_certificate(authority.sign(csr, "n7", now=NOW))
     assert certificate_node_id(certificate) == "n7"
@@ -41,7 +41,7 @@ def test_the_name_comes_from_the_signer_and_not_from_the_request(authority: Auth
     certificate.verify_directly_issued_by(read_certificate(authority.ca_cert))
 
 
-def test_a_request_for_a_certificate_authority_gets_a_node_certificate(authority: Authority):
+def test_a_request_for_a_certificate_authority_gets_a_node_certificate(authority: CertificateAuthority):
     key = ec.generate_private_key(ec.SECP256R1())
     csr = (
         x509.CertificateSigningRequestBuilder()
@@ -55,7 +55,9 @@ def test_a_request_for_a_certificate_authority_gets_a_node_certificate(authority
     assert certificate.extensions.get_extension_for_class(x509.KeyUsage).value.key_cert_sign is False
 
 
-def test_a_certificate_lives_as_long_as_asked_but_never_longer_than_its_authority(authority: Authority):
+def test_a_certificate_lives_as_long_as_asked_but_never_longer_than_its_authority(
+    authority: CertificateAuthority,
+):
     _, csr = make_key_and_csr("n7")
     end = read_certificate(authority.ca_cert).not_valid_after_utc
     assert read_certificate(authority.sign(csr, "n7", 30, now=NOW)).not_valid_after_utc == NOW + timedelta(
@@ -65,38 +67,38 @@ def test_a_certificate_lives_as_long_as_asked_but_never_longer_than_its_authorit
     assert read_certificate(authority.sign(csr, "n7", now=late)).not_valid_after_utc == end
 
 
-def test_a_certificate_holds_on_a_machine_whose_clock_is_hours_behind(authority: Authority):
+def test_a_certificate_holds_on_a_machine_whose_clock_is_hours_behind(authority: CertificateAuthority):
     _, csr = make_key_and_csr("n7")
     behind = NOW - timedelta(hours=2)
     assert read_certificate(authority.sign(csr, "n7", now=NOW)).not_valid_before_utc < behind
     assert read_certificate(authority.ca_cert).not_valid_before_utc < behind
 
 
-def test_a_stored_authority_signs_for_the_same_cluster(authority: Authority):
-    again = Authority.from_pem(authority.ca_cert, authority.key_pem())
+def test_a_stored_authority_signs_for_the_same_cluster(authority: CertificateAuthority):
+    again = CertificateAuthority.from_pem(authority.ca_cert, authority.key_pem())
     _, csr = make_key_and_csr("n7")
     read_certificate(again.sign(csr, "n7")).verify_directly_issued_by(read_certificate(authority.ca_cert))
 
 
-def test_another_clusters_key_is_no_key_of_this_authority(authority: Authority):
-    other = Authority.found("c2", now=NOW)
+def test_another_clusters_key_is_no_key_of_this_authority(authority: CertificateAuthority):
+    other = CertificateAuthority.create("c2", now=NOW)
     with pytest.raises(AuthorityInvalid, check=transcribed()):
-        Authority.from_pem(authority.ca_cert, other.key_pem())
+        CertificateAuthority.from_pem(authority.ca_cert, other.key_pem())
 
 
 @pytest.mark.parametrize(
     ("cert", "key"), [(b"", None), (None, b""), (b"x" * 20_000, None), (None, b"x" * 20_000)]
 )
 def test_an_unreadable_authority_is_said_to_be_so(
-    authority: Authority, cert: bytes | None, key: bytes | None
+    authority: CertificateAuthority, cert: bytes | None, key: bytes | None
 ):
     with pytest.raises(AuthorityInvalid, check=transcribed()):
-        Authority.from_pem(
+        CertificateAuthority.from_pem(
             authority.ca_cert if cert is None else cert, authority.key_pem() if key is None else key
         )
 
 
-def test_requests_that_cannot_be_signed_are_refused(authority: Authority):
+def test_requests_that_cannot_be_signed_are_refused(authority: CertificateAuthority):
     _, csr = make_key_and_csr("n7")
     rsa_key = rsa.generate_private_key(65537, 1024)
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
@@ -112,7 +114,7 @@ def test_requests_that_cannot_be_signed_are_refused(authority: Authority):
 
 
 @pytest.mark.parametrize("node_id", ["", " n1", "n1\n", "a/b", "../x", "ü", "x" * 65, ".", "-x"])
-def test_ids_that_no_certificate_should_carry_are_refused(authority: Authority, node_id: str):
+def test_ids_that_no_certificate_should_carry_are_refused(authority: CertificateAuthority, node_id: str):
     _, csr = make_key_and_csr("n7")
     with pytest.raises(RequestInvalid, check=transcribed()):
         authority.sign(csr, node_id)
@@ -130,7 +132,7 @@ def test_the_hash_of_a_key_is_the_same_for_every_request_with_it():
     assert key_hash(make_csr(other_key, "n7")) != key_hash(csr)
 
 
-def test_a_fingerprint_is_of_exactly_one_certificate(authority: Authority):
+def test_a_fingerprint_is_of_exactly_one_certificate(authority: CertificateAuthority):
     der = read_certificate(authority.ca_cert).public_bytes(serialization.Encoding.DER)
     digest = hashes.Hash(hashes.SHA256())
     digest.update(der)
@@ -139,7 +141,7 @@ def test_a_fingerprint_is_of_exactly_one_certificate(authority: Authority):
         fingerprint(authority.ca_cert * 2)
 
 
-def test_nothing_that_is_printed_shows_the_key(authority: Authority):
+def test_nothing_that_is_printed_shows_the_key(authority: CertificateAuthority):
     assert "PRIVATE" in authority.key_pem().decode()
     assert "key" not in repr(authority).lower()
 
@@ -159,7 +161,7 @@ def test_nothing_that_is_printed_shows_the_key(authority: Authority):
     ],
 )
 def test_a_pod_that_may_vote_is_certified_for_its_service_and_no_other_node_for_more_than_its_own_name(
-    authority: Authority, role: NodeRole, host: str, names: list[str]
+    authority: CertificateAuthority, role: NodeRole, host: str, names: list[str]
 ):
     _, csr = make_key_and_csr("n7")
     certificate = read_certificate(authority.sign(csr, "n7", role=role, hosts=[host], now=NOW))

@@ -8,25 +8,25 @@ from pathlib import Path
 
 import pytest
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.contexts import (
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, bootstrap_cluster
+from node.identity.tls_contexts import (
     client_context,
     explain_tls_error,
     joining_context,
     peer_node_id,
     server_context,
 )
-from node.identity.identity import Identity, found_cluster
 from tests.transcripts import transcribed
 from tests.unit.identity.certificates import client_view, handshake, member
 
-Cluster = tuple[Path, Identity]
+Cluster = tuple[Path, NodeIdentity]
 
 
 @pytest.fixture(scope="module")
-def stranger(tmp_path_factory: pytest.TempPathFactory) -> Identity:
+def stranger(tmp_path_factory: pytest.TempPathFactory) -> NodeIdentity:
     """The same node id, in another cluster."""
-    return found_cluster(tmp_path_factory.mktemp("stranger"), node_id="n1")
+    return bootstrap_cluster(tmp_path_factory.mktemp("stranger"), node_id="n1")
 
 
 def test_two_nodes_of_a_cluster_know_each_other(cluster: Cluster):
@@ -36,7 +36,7 @@ def test_two_nodes_of_a_cluster_know_each_other(cluster: Cluster):
     assert peer_node_id(server) == "n2"
 
 
-def test_a_client_of_another_cluster_is_refused(cluster: Cluster, stranger: Identity):
+def test_a_client_of_another_cluster_is_refused(cluster: Cluster, stranger: NodeIdentity):
     trusting = client_context(stranger)
     trusting.verify_mode = ssl.CERT_NONE  # it would talk to anybody
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -46,7 +46,7 @@ def test_a_client_of_another_cluster_is_refused(cluster: Cluster, stranger: Iden
     assert seen == transcribed()
 
 
-def test_a_server_of_another_cluster_is_refused(cluster: Cluster, stranger: Identity):
+def test_a_server_of_another_cluster_is_refused(cluster: Cluster, stranger: NodeIdentity):
     with pytest.raises(ssl.SSLCertVerificationError) as refused:
         handshake(client_context(cluster[1]), server_context(stranger))
     assert str(explain_tls_error(refused.value, "a:1")) == transcribed("a:1")
@@ -104,7 +104,7 @@ def test_a_certificate_of_the_future_is_refused_with_a_word_about_clocks(cluster
 def test_a_certificate_that_names_no_node_is_nobody(cluster: Cluster):
     """The CA's own certificate is trusted, and is not a node."""
     directory, identity = cluster
-    as_authority = Identity(
+    as_authority = NodeIdentity(
         "n1",
         identity.cluster_id,
         identity.ca_cert,
@@ -119,7 +119,7 @@ def test_a_certificate_that_names_no_node_is_nobody(cluster: Cluster):
 def test_a_stolen_certificate_without_its_key_is_of_no_use(cluster: Cluster):
     key, _ = make_key_and_csr("n1")
     identity = cluster[1]
-    thief = Identity(
+    thief = NodeIdentity(
         "n1", identity.cluster_id, identity.ca_cert, identity.node_cert, key, identity.gossip_keys
     )
     with pytest.raises(ssl.SSLError):
@@ -128,9 +128,9 @@ def test_a_stolen_certificate_without_its_key_is_of_no_use(cluster: Cluster):
 
 def test_a_self_made_authority_of_the_same_name_is_refused(cluster: Cluster):
     identity = cluster[1]
-    impostor = Authority.found(identity.cluster_id)
+    impostor = CertificateAuthority.create(identity.cluster_id)
     key, csr = make_key_and_csr("n1")
-    fake = Identity(
+    fake = NodeIdentity(
         "n1", identity.cluster_id, impostor.ca_cert, impostor.sign(csr, "n1"), key, identity.gossip_keys
     )
     with pytest.raises(ssl.SSLCertVerificationError):

@@ -13,13 +13,13 @@ import pytest
 
 from node.errors import RequestInvalid
 from node.identity import identity as identity_module
-from node.identity.authority import Authority, AuthorityInvalid, key_hash
+from node.identity.authority import AuthorityInvalid, CertificateAuthority, key_hash
 from node.identity.identity import (
-    Identity,
     IdentityDamaged,
+    NodeIdentity,
+    bootstrap_cluster,
     check_identity,
     forget_pending_keys,
-    found_cluster,
     load_ca_key,
     load_identity,
     pending_key,
@@ -29,7 +29,7 @@ from node.identity.identity import (
 from tests.transcripts import transcribed
 from tests.unit.identity.certificates import member
 
-Cluster = tuple[Path, Identity]
+Cluster = tuple[Path, NodeIdentity]
 
 
 class Killed(BaseException):
@@ -61,37 +61,37 @@ def test_a_new_directory_has_no_identity(tmp_path: Path):
 
 
 def test_a_founded_cluster_is_found_again_as_it_was(tmp_path: Path):
-    founded = found_cluster(tmp_path, node_id="n1")
+    founded = bootstrap_cluster(tmp_path, node_id="n1")
     assert founded.node_id == "n1"
     assert len(founded.gossip_keys) == 1
     assert load_identity(tmp_path) == founded
-    assert found_cluster(tmp_path, node_id="n1") == founded
-    Authority.from_pem(founded.ca_cert, load_ca_key(tmp_path) or b"")
+    assert bootstrap_cluster(tmp_path, node_id="n1") == founded
+    CertificateAuthority.from_pem(founded.ca_cert, load_ca_key(tmp_path) or b"")
 
 
 def test_two_clusters_have_nothing_in_common(cluster: Cluster, tmp_path: Path):
-    other = found_cluster(tmp_path, node_id="n1")
+    other = bootstrap_cluster(tmp_path, node_id="n1")
     assert other.cluster_id != cluster[1].cluster_id
     assert not set(other.gossip_keys) & set(cluster[1].gossip_keys)
     assert other.ca_cert != cluster[1].ca_cert
 
 
 def test_the_identity_of_another_node_is_not_taken_over(tmp_path: Path):
-    found_cluster(tmp_path, node_id="n1")
+    bootstrap_cluster(tmp_path, node_id="n1")
     with pytest.raises(IdentityDamaged, check=transcribed("n1", "n2")):
-        found_cluster(tmp_path, node_id="n2")
+        bootstrap_cluster(tmp_path, node_id="n2")
 
 
 def test_an_id_that_no_certificate_can_carry_founds_nothing(tmp_path: Path):
     with pytest.raises(RequestInvalid):
-        found_cluster(tmp_path, node_id="a b")
+        bootstrap_cluster(tmp_path, node_id="a b")
     assert list(tmp_path.iterdir()) == []
 
 
 def test_files_are_for_their_owner_alone_whatever_the_umask(tmp_path: Path):
     old = os.umask(0)
     try:
-        found_cluster(tmp_path, node_id="n1")
+        bootstrap_cluster(tmp_path, node_id="n1")
         pending_key(tmp_path, "n1")
     finally:
         os.umask(old)
@@ -110,13 +110,13 @@ def test_secrets_are_never_readable_by_others_not_even_for_a_moment(tmp_path: Pa
     tmp_path.chmod(0o700)
     monkeypatch.setattr(identity_module.os, "fsync", seen)
     monkeypatch.setattr(identity_module.os, "chmod", None)
-    found_cluster(tmp_path, node_id="n1")
+    bootstrap_cluster(tmp_path, node_id="n1")
     assert len(modes) > 6
     assert set(modes) == {0}
 
 
 def test_a_secret_file_that_others_can_read_is_warned_about(tmp_path: Path, caplog: pytest.LogCaptureFixture):
-    found_cluster(tmp_path, node_id="n1")
+    bootstrap_cluster(tmp_path, node_id="n1")
     load_identity(tmp_path)
     assert not [r for r in caplog.records if r.levelno >= logging.WARNING]
     (tmp_path / "security" / "node.key").chmod(0o640)
@@ -164,7 +164,7 @@ def test_a_damaged_file_is_named_and_the_way_out_is_told(
 
 def test_parts_of_different_identities_do_not_pass_as_one(cluster: Cluster, tmp_path: Path):
     n2, n3 = member(cluster, "n2"), member(cluster, "n3")
-    other = found_cluster(tmp_path, node_id="n2")
+    other = bootstrap_cluster(tmp_path, node_id="n2")
     check_identity(n2)
     wrong = [
         (transcribed(), replace(n2, node_key=n3.node_key)),
@@ -188,13 +188,13 @@ def test_founding_that_is_killed_anywhere_is_done_anew_or_was_done(tmp_path: Pat
         with monkeypatch.context() as patch:
             done = kill_at(patch, step)
             try:
-                found_cluster(directory, node_id="n1")
+                bootstrap_cluster(directory, node_id="n1")
             except Killed:
                 killed = True
             else:
                 killed = False
         before = load_identity(directory)
-        after = found_cluster(directory, node_id="n1")
+        after = bootstrap_cluster(directory, node_id="n1")
         assert before in (None, after)
         assert load_ca_key(directory) is not None
         assert sorted(p.name for p in directory.iterdir()) == ["security"]
@@ -248,7 +248,7 @@ def test_a_ca_key_that_came_later_stays_through_a_replacement(cluster: Cluster, 
 def test_a_ca_key_of_another_cluster_is_not_stored(cluster: Cluster, tmp_path: Path):
     store_identity(tmp_path, member(cluster, "n2"))
     with pytest.raises(AuthorityInvalid):
-        store_ca_key(tmp_path, Authority.found("other").key_pem())
+        store_ca_key(tmp_path, CertificateAuthority.create("other").key_pem())
     assert load_ca_key(tmp_path) is None
 
 

@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.contexts import client_context, peer_node_id
-from node.identity.identity import Identity, found_cluster, load_ca_key, load_identity, store_ca_key
-from node.identity.keeper import IdentityKeeper
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity, store_ca_key
+from node.identity.manager import IdentityManager
+from node.identity.tls_contexts import client_context, peer_node_id
 from tests.transcripts import transcribed
 from tests.unit.identity.certificates import handshake
 
 
-def certified(identity: Identity, authority: Authority) -> Identity:
+def certified(identity: NodeIdentity, authority: CertificateAuthority) -> NodeIdentity:
     """The same node with a new key and a certificate of this CA."""
     key, csr = make_key_and_csr(identity.node_id)
     return replace(identity, node_key=key, node_cert=authority.sign(csr, identity.node_id, role="voter"))
@@ -24,14 +24,14 @@ def certified(identity: Identity, authority: Authority) -> Identity:
 async def test_new_connections_use_the_new_certificate_and_the_new_ca_and_old_ones_stay(
     tmp_path: Path,
 ) -> None:
-    first = found_cluster(tmp_path, node_id="n1")
-    keeper = IdentityKeeper(tmp_path, first)
+    first = bootstrap_cluster(tmp_path, node_id="n1")
+    keeper = IdentityManager(tmp_path, first)
     assert keeper.server_tls is not None
     assert keeper.client_tls is not None
     old_client = client_context(first)
     up = handshake(old_client, keeper.server_tls)
-    authority = Authority.found(first.cluster_id)
-    changes: list[tuple[Identity, Identity]] = []
+    authority = CertificateAuthority.create(first.cluster_id)
+    changes: list[tuple[NodeIdentity, NodeIdentity]] = []
     keeper.add_listener(lambda before, now: changes.append((before, now)))
 
     await keeper.change(lambda now: replace(now, also_trusted=(authority.ca_cert,)))
@@ -62,15 +62,15 @@ async def test_new_connections_use_the_new_certificate_and_the_new_ca_and_old_on
 
 
 async def test_parts_that_do_not_belong_together_change_nothing(tmp_path: Path) -> None:
-    first = found_cluster(tmp_path, node_id="n1")
-    keeper = IdentityKeeper(tmp_path, first)
+    first = bootstrap_cluster(tmp_path, node_id="n1")
+    keeper = IdentityManager(tmp_path, first)
     with pytest.raises(ValueError, check=transcribed()):
-        await keeper.change(lambda now: replace(now, ca_cert=Authority.found("c").ca_cert))
+        await keeper.change(lambda now: replace(now, ca_cert=CertificateAuthority.create("c").ca_cert))
     assert keeper.identity == load_identity(tmp_path) == first
 
 
 async def test_what_other_parts_keep_beside_the_identity_stays(tmp_path: Path) -> None:
-    keeper = IdentityKeeper(tmp_path, found_cluster(tmp_path, node_id="n1"))
+    keeper = IdentityManager(tmp_path, bootstrap_cluster(tmp_path, node_id="n1"))
     (tmp_path / "security" / "has_log").write_bytes(b"")
     await keeper.change(lambda now: replace(now, gossip_keys=(bytes(32), *now.gossip_keys)))
     assert (tmp_path / "security" / "has_log").exists()

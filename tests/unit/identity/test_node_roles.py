@@ -8,9 +8,9 @@ import pytest
 
 from node.errors import RequestInvalid
 from node.identity.node_roles import MAY_SEND, NodeRole, may_send
-from node.links import Calls, LinkClass
-from node.worker import session
-from node.worker.session import TaskPort
+from node.peers import PeerRpc, TrafficClass
+from node.worker import task_protocol
+from node.worker.task_protocol import TaskPort
 from raft import messages as raft
 from tests.transcripts import transcribed
 from tests.unit.links.rig import End, mesh
@@ -63,8 +63,8 @@ VOTERS_ONLY = {
 @pytest.mark.parametrize("role", ["voter", "worker"])
 def test_every_kind_of_message_has_a_rule_for_every_role(role: NodeRole) -> None:
     """Default deny: whoever adds a message says in the table who may send it, or nobody may."""
-    kinds = {f"link.{cls}" for cls in LinkClass}
-    kinds |= {f"task.{kind.__name__}" for kind in session.TaskMessage.__args__}  # type: ignore[attr-defined]
+    kinds = {f"link.{cls}" for cls in TrafficClass}
+    kinds |= {f"task.{kind.__name__}" for kind in task_protocol.TaskMessage.__args__}  # type: ignore[attr-defined]
     kinds |= {
         what for what in MAY_SEND if what.startswith("call.")
     }  # tests/process/test_peer.py: all there are
@@ -79,18 +79,18 @@ async def test_a_worker_gets_no_raft_link_however_often_it_asks() -> None:
     """Every message of raft comes by a raft link, so this is all of them."""
     assert raft.Message
     voter, worker = (
-        End(mesh("a", tls=True), LinkClass.RAFT),
-        End(mesh("w", tls=True, role="worker"), LinkClass.RAFT),
+        End(mesh("a", tls=True), TrafficClass.RAFT),
+        End(mesh("w", tls=True, role="worker"), TrafficClass.RAFT),
     )
     try:
         voter.address = f"127.0.0.1:{await voter.mesh.listen('127.0.0.1', 0)}"
         worker.address = f"127.0.0.1:{await worker.mesh.listen('127.0.0.1', 0)}"
         worker.mesh.set_address("a", voter.address)
-        worker.mesh.want("a", LinkClass.RAFT)
+        worker.mesh.want("a", TrafficClass.RAFT)
         await until(lambda: voter.mesh.stats().hellos_refused >= 2)
         assert worker.status("a").last_error == transcribed("raft")
         voter.mesh.set_address("w", worker.address)  # nor does a voter call a worker for one
-        voter.mesh.want("w", LinkClass.RAFT)
+        voter.mesh.want("w", TrafficClass.RAFT)
         await until(lambda: voter.status("w").last_error)
         assert voter.status("w").last_error == transcribed("worker", "raft")
         assert voter.heard == worker.heard == []
@@ -103,7 +103,7 @@ async def test_a_worker_is_not_answered_what_only_voters_may_ask_nor_what_has_no
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     voter, worker = mesh("a", tls=True), mesh("w", tls=True, role="worker")
-    serving, asking = Calls(voter), Calls(worker)
+    serving, asking = PeerRpc(voter), PeerRpc(worker)
     asked: list[str] = []
 
     async def answer(caller: str, payload: bytes) -> bytes:
@@ -144,9 +144,9 @@ class TaskWire:
 
 class Heard:
     def __init__(self) -> None:
-        self.messages: list[session.TaskMessage] = []
+        self.messages: list[task_protocol.TaskMessage] = []
 
-    def on_message(self, peer: str, message: session.TaskMessage) -> None:
+    def on_message(self, peer: str, message: task_protocol.TaskMessage) -> None:
         self.messages.append(message)
 
 
@@ -155,5 +155,5 @@ def test_only_a_voter_may_call_itself_a_leader(role: NodeRole, heard: int) -> No
     wire, agent = TaskWire(role), Heard()
     port = TaskPort("n1", wire)  # type: ignore[arg-type]
     port.serve_agent(agent)  # type: ignore[arg-type]
-    wire.on_frames("w", [session.encode(session.Lead(10**9, "w", 0.0))])
+    wire.on_frames("w", [task_protocol.encode(task_protocol.Lead(10**9, "w", 0.0))])
     assert (len(agent.messages), port.forbidden_total) == (heard, 1 - heard)

@@ -14,10 +14,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from node.identity.contexts import peer_name
-from node.identity.identity import found_cluster, load_identity
-from node.identity.keeper import IdentityKeeper
-from node.identity.own_pki import OwnPki, OwnPkiInvalid, follow_files, write_request
+from node.identity.external_pki import ExternalPkiInvalid, OwnPki, watch_pki_files, write_request
+from node.identity.identity import bootstrap_cluster, load_identity
+from node.identity.manager import IdentityManager
+from node.identity.tls_contexts import peer_name
 from tests.transcripts import transcribed
 from tests.unit.identity.certificates import handshake
 from tests.waiting import until
@@ -81,14 +81,14 @@ def pki() -> Pki:
 
 def test_two_nodes_of_one_pki_know_each_other_and_their_roles(pki: Pki, tmp_path: Path) -> None:
     own = pki.certify(tmp_path / "files", "n1")
-    first = found_cluster(tmp_path / "n1", node_id="n1", certified=own.applied_to)
+    first = bootstrap_cluster(tmp_path / "n1", node_id="n1", certified=own.applied_to)
     assert load_identity(tmp_path / "n1") == first
     assert not (tmp_path / "n1" / "security" / "ca.key").exists()
     assert (own.key.stat().st_mode & 0o777) == 0o600
-    second = found_cluster(
+    second = bootstrap_cluster(
         tmp_path / "n2", node_id="n2", certified=pki.certify(tmp_path / "other", "n2", "worker").applied_to
     )
-    here, there = IdentityKeeper(tmp_path / "n1", first), IdentityKeeper(tmp_path / "n2", second)
+    here, there = IdentityManager(tmp_path / "n1", first), IdentityManager(tmp_path / "n2", second)
     assert here.client_tls is not None
     assert there.server_tls is not None
     client, server = handshake(here.client_tls, there.server_tls)
@@ -98,11 +98,11 @@ def test_two_nodes_of_one_pki_know_each_other_and_their_roles(pki: Pki, tmp_path
 
 def test_files_that_do_not_fit_are_refused_with_the_way_to_others(pki: Pki, tmp_path: Path) -> None:
     own = pki.certify(tmp_path / "files", "n1")
-    with pytest.raises(OwnPkiInvalid, check=transcribed("n1", "n9")):
-        found_cluster(tmp_path / "n9", node_id="n9", certified=own.applied_to)
+    with pytest.raises(ExternalPkiInvalid, check=transcribed("n1", "n9")):
+        bootstrap_cluster(tmp_path / "n9", node_id="n9", certified=own.applied_to)
     own.ca.write_bytes(Pki().root)
-    with pytest.raises(OwnPkiInvalid, match=r"(?i)certificate verify failed"):
-        found_cluster(tmp_path / "n1", node_id="n1", certified=own.applied_to)
+    with pytest.raises(ExternalPkiInvalid, match=r"(?i)certificate verify failed"):
+        bootstrap_cluster(tmp_path / "n1", node_id="n1", certified=own.applied_to)
     assert load_identity(tmp_path / "n1") is None
     with pytest.raises(FileExistsError):
         write_request(tmp_path / "files", "n1", "voter")
@@ -112,11 +112,11 @@ async def test_new_files_count_while_the_node_runs_and_wrong_ones_do_not(
     pki: Pki, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     own = pki.certify(tmp_path / "files", "n1")
-    keeper = IdentityKeeper(
-        tmp_path / "n1", found_cluster(tmp_path / "n1", node_id="n1", certified=own.applied_to)
+    keeper = IdentityManager(
+        tmp_path / "n1", bootstrap_cluster(tmp_path / "n1", node_id="n1", certified=own.applied_to)
     )
     before = keeper.identity
-    following = asyncio.create_task(follow_files(own, keeper, look_s=lambda: 0.01))
+    following = asyncio.create_task(watch_pki_files(own, keeper, interval_s=lambda: 0.01))
     try:
         await asyncio.sleep(0)
         renewed = pki.certify(tmp_path / "renewed", "n1")

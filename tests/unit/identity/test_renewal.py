@@ -7,22 +7,22 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from cryptography import x509
 
-from node.identity.authority import Authority, make_key_and_csr, read_certificate
-from node.identity.renewal import is_overdue, life, renewal_at, retry_s
+from node.identity.authority import CertificateAuthority, make_key_and_csr, read_certificate
+from node.identity.renewal import certificate_lifetime, is_overdue, renewal_at, retry_s
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
 def certificate(days: float) -> x509.Certificate:
     _, csr = make_key_and_csr("n1")
-    return read_certificate(Authority.found("c1", now=NOW).sign(csr, "n1", days, now=NOW))
+    return read_certificate(CertificateAuthority.create("c1", now=NOW).sign(csr, "n1", days, now=NOW))
 
 
 @pytest.mark.parametrize("days", [30, 3, 30 / 86400])
 def test_a_certificate_is_renewed_after_two_thirds_of_its_life(days: float) -> None:
     made = certificate(days)
     whole = timedelta(days=days)
-    assert abs(life(made) - whole) < timedelta(seconds=1)
+    assert abs(certificate_lifetime(made) - whole) < timedelta(seconds=1)
     assert abs(renewal_at(made) - (NOW + whole * 2 / 3)) < timedelta(seconds=1)
 
 

@@ -9,19 +9,19 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.identity.contexts import client_context, server_context
-from node.identity.identity import Identity, found_cluster, load_ca_key
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key
 from node.identity.node_roles import NodeRole
-from node.links import LinkClass, LinkSettings, Mesh
-from node.links.settings import ClassLimits
+from node.identity.tls_contexts import client_context, server_context
+from node.peers import Mesh, PeerSettings, TrafficClass
+from node.peers.settings import TrafficLimits
 
 CLUSTER = "cluster"
 
 
-def quick(**changes: object) -> LinkSettings:
+def quick(**changes: object) -> PeerSettings:
     """Settings with short times, so that tests wait for little."""
-    limits = ClassLimits(frame_bytes_max=1 << 20, queue_bytes_max=4 << 20, ping_interval_s=0.1)
+    limits = TrafficLimits(frame_bytes_max=1 << 20, queue_bytes_max=4 << 20, ping_interval_s=0.1)
     settings: dict[str, object] = {
         "raft": limits,
         "task": limits,
@@ -30,13 +30,13 @@ def quick(**changes: object) -> LinkSettings:
         "redial_max_s": 0.05,
         "yield_s": 0.0,
     }
-    return LinkSettings(**{**settings, **changes})  # type: ignore[arg-type]
+    return PeerSettings(**{**settings, **changes})  # type: ignore[arg-type]
 
 
 class End:
     """A mesh and what its handlers of one class heard."""
 
-    def __init__(self, mesh: Mesh, cls: LinkClass = LinkClass.TASK) -> None:
+    def __init__(self, mesh: Mesh, cls: TrafficClass = TrafficClass.TASK) -> None:
         self.mesh = mesh
         self.cls = cls
         self.heard: list[tuple[str, ...]] = []
@@ -66,7 +66,7 @@ def mesh(
     *,
     tls: bool = False,
     cluster_id: str = CLUSTER,
-    settings: LinkSettings | None = None,
+    settings: PeerSettings | None = None,
     role: NodeRole = "voter",
 ) -> Mesh:
     server, client = contexts(node_id, cluster_id, role) if tls else (None, None)
@@ -82,7 +82,10 @@ def mesh(
 
 @asynccontextmanager
 async def ends(
-    *node_ids: str, tls: bool = False, cls: LinkClass = LinkClass.TASK, settings: LinkSettings | None = None
+    *node_ids: str,
+    tls: bool = False,
+    cls: TrafficClass = TrafficClass.TASK,
+    settings: PeerSettings | None = None,
 ) -> AsyncIterator[list[End]]:
     """Listening meshes that know each other's addresses; nobody wants links yet."""
     made = [End(mesh(node_id, tls=tls, settings=settings), cls) for node_id in node_ids]
@@ -99,20 +102,20 @@ async def ends(
 
 
 @cache
-def _authority(cluster_id: str) -> tuple[Identity, Authority]:
+def _authority(cluster_id: str) -> tuple[NodeIdentity, CertificateAuthority]:
     with TemporaryDirectory() as directory:
-        identity = found_cluster(Path(directory), node_id=f"founder-of-{cluster_id}")
+        identity = bootstrap_cluster(Path(directory), node_id=f"founder-of-{cluster_id}")
         key = load_ca_key(Path(directory))
         assert key is not None
-        return identity, Authority.from_pem(identity.ca_cert, key)
+        return identity, CertificateAuthority.from_pem(identity.ca_cert, key)
 
 
 @cache
-def identity_of(node_id: str, cluster_id: str = CLUSTER, role: NodeRole = "voter") -> Identity:
+def identity_of(node_id: str, cluster_id: str = CLUSTER, role: NodeRole = "voter") -> NodeIdentity:
     """Of a node that the cluster's authority has certified."""
     founder, authority = _authority(cluster_id)
     key, csr = make_key_and_csr(node_id)
-    return Identity(
+    return NodeIdentity(
         node_id=node_id,
         cluster_id=cluster_id,
         ca_cert=founder.ca_cert,
@@ -122,7 +125,7 @@ def identity_of(node_id: str, cluster_id: str = CLUSTER, role: NodeRole = "voter
     )
 
 
-def identity_to_json(identity: Identity) -> dict[str, str]:
+def identity_to_json(identity: NodeIdentity) -> dict[str, str]:
     """For another process of the test."""
     return {
         "node_id": identity.node_id,
@@ -132,8 +135,8 @@ def identity_to_json(identity: Identity) -> dict[str, str]:
     }
 
 
-def identity_from_json(made: dict[str, str]) -> Identity:
-    return Identity(
+def identity_from_json(made: dict[str, str]) -> NodeIdentity:
+    return NodeIdentity(
         node_id=made["node_id"],
         cluster_id=CLUSTER,
         ca_cert=made["ca_cert"].encode(),
@@ -143,7 +146,7 @@ def identity_from_json(made: dict[str, str]) -> Identity:
     )
 
 
-def contexts_of(identity: Identity) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+def contexts_of(identity: NodeIdentity) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """Server's and client's."""
     return server_context(identity), client_context(identity)
 

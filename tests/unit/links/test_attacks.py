@@ -10,12 +10,12 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.identity.contexts import joining_context
-from node.links import LinkClass
+from node.identity.tls_contexts import joining_context
+from node.peers import TrafficClass
 from tests.unit.links.rig import End, ends, mesh, quick
 from tests.waiting import until
 
-TASK = LinkClass.TASK
+TASK = TrafficClass.TASK
 ANYBODY = joining_context(None)  # TLS 1.3, no certificate, trusts whoever answers
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
@@ -71,7 +71,7 @@ async def test_a_crowd_of_silent_strangers_is_bounded_and_nodes_get_through() ->
         callers = [await crowd.enter_async_context(calling(a)) for _ in range(12)]
         for reader, _ in callers[:8]:
             assert await ended(reader) == b"", "the oldest are closed"
-        assert len(a.mesh._port._strangers._silent) == 4
+        assert len(a.mesh._port._pending._silent) == 4
         await links_with_another_node(a)
 
 

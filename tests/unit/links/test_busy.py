@@ -9,12 +9,12 @@ from contextlib import ExitStack
 import pytest
 import uvloop
 
-from node.links import LinkClass
+from node.peers import TrafficClass
 from tests.transcripts import transcribed
 from tests.unit.links.rig import ends, quick
 from tests.waiting import until
 
-TASK = LinkClass.TASK
+TASK = TrafficClass.TASK
 
 
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])

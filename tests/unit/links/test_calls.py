@@ -19,9 +19,9 @@ from node.errors import (
     TooLarge,
     Unavailable,
 )
-from node.failure import Failure, error_of, failure_of
-from node.links import Calls, LinkClass, LinkSettings
-from node.links.call_messages import Answer, Chunk, encode
+from node.failure import SerializedError, deserialize_error, serialize_error
+from node.peers import PeerRpc, PeerSettings, TrafficClass
+from node.peers.rpc_messages import RpcResponse, StreamChunk, encode
 from tests.transcripts import transcribed
 from tests.unit.links.rig import mesh, quick
 from tests.waiting import until
@@ -30,10 +30,10 @@ from tests.waiting import until
 class Pair:
     """Two nodes, `a` calling, `b` serving."""
 
-    def __init__(self, settings: LinkSettings | None = None, served_max: int = 100) -> None:
+    def __init__(self, settings: PeerSettings | None = None, served_max: int = 100) -> None:
         self.a_mesh, self.b_mesh = mesh("a", settings=settings), mesh("b", settings=settings)
-        self.a = Calls(self.a_mesh, link_wait_s=1.0)
-        self.b = Calls(self.b_mesh, served_max=served_max)
+        self.a = PeerRpc(self.a_mesh, link_wait_s=1.0)
+        self.b = PeerRpc(self.b_mesh, served_max=served_max)
 
     async def __aenter__(self) -> Pair:
         self.a_mesh.set_address("b", f"127.0.0.1:{await self.b_mesh.listen('127.0.0.1', 0)}")
@@ -151,7 +151,9 @@ async def test_an_error_travels_with_all_its_fields(error: ThaiyyalError, fields
 
 
 def test_an_error_of_an_unknown_class_is_its_nearest_known_base_and_keeps_its_code() -> None:
-    error = error_of(Failure(1, ["token_used", "conflict", "internal"], "used up", {"uses": 3}))
+    error = deserialize_error(
+        SerializedError(1, ["token_used", "conflict", "internal"], "used up", {"uses": 3})
+    )
     assert type(error) is Conflict
     assert (error.code, error.message, error.http_status, error.definite) == (
         "token_used",
@@ -162,15 +164,17 @@ def test_an_error_of_an_unknown_class_is_its_nearest_known_base_and_keeps_its_co
 
 
 def test_an_error_without_its_fields_gets_their_defaults() -> None:
-    error = error_of(Failure(1, ["overloaded"], "full", {}))
+    error = deserialize_error(SerializedError(1, ["overloaded"], "full", {}))
     assert isinstance(error, Overloaded)
     assert (error.limit, error.retry_after_s) == ("", 1.0)
-    assert error_of(Failure(1, [], "?", {})).code == "internal"
+    assert deserialize_error(SerializedError(1, [], "?", {})).code == "internal"
 
 
 def test_fields_of_an_error_never_reach_its_inside() -> None:
-    error = error_of(
-        Failure(1, ["conflict"], "no", {"__class__": 1, "args": 2, "definite": False, "a b": 3, "ok": 4})
+    error = deserialize_error(
+        SerializedError(
+            1, ["conflict"], "no", {"__class__": 1, "args": 2, "definite": False, "a b": 3, "ok": 4}
+        )
     )
     assert vars(error) == {"message": "no", "ok": 4}
     assert error.definite
@@ -180,7 +184,7 @@ def test_what_cannot_travel_of_an_error_stays_behind() -> None:
     error = Conflict("no")
     error.cause = object()  # type: ignore[attr-defined]
     error.why = ["a", "b"]  # type: ignore[attr-defined]
-    assert failure_of(1, error).fields == {"why": ["a", "b"]}
+    assert serialize_error(1, error).fields == {"why": ["a", "b"]}
 
 
 async def test_any_other_exception_of_a_handler_is_an_internal_error_without_its_text(
@@ -283,9 +287,9 @@ async def test_garbage_and_late_answers_are_counted_and_hurt_nobody() -> None:
     async with Pair() as pair:
         pair.b.serve("echo", echo)
         await pair.a.call("b", "echo", b"", timeout_s=5)
-        for frame in (b"", b"\xc1", b"\x91\x63", b"\x92\x01\xa1x", b"\x84" * 50, encode(Answer(1, b""))):
-            assert pair.b_mesh.send("a", LinkClass.API, frame)
-            assert pair.a_mesh.send("b", LinkClass.API, frame)
+        for frame in (b"", b"\xc1", b"\x91\x63", b"\x92\x01\xa1x", b"\x84" * 50, encode(RpcResponse(1, b""))):
+            assert pair.b_mesh.send("a", TrafficClass.API, frame)
+            assert pair.a_mesh.send("b", TrafficClass.API, frame)
         await until(lambda: (pair.a.stats().garbage, pair.a.stats().late) == (5, 1))
         assert await pair.a.call("b", "echo", b"!", timeout_s=5) == b"a:!"
 
@@ -383,7 +387,7 @@ async def test_a_call_into_a_full_queue_is_overloaded_and_was_not_sent() -> None
     async with Pair() as pair:
         pair.b.serve("echo", echo)
         await pair.a.call("b", "echo", b"", timeout_s=5)
-        while pair.a_mesh.send("b", LinkClass.API, bytes(1 << 16)):
+        while pair.a_mesh.send("b", TrafficClass.API, bytes(1 << 16)):
             pass  # in one turn: nothing leaves meanwhile
         with pytest.raises(Overloaded) as caught:
             await pair.a.call("b", "echo", bytes(1 << 19), timeout_s=5)
@@ -417,9 +421,9 @@ async def test_a_stream_that_ignores_its_window_is_cut_off() -> None:
         pair.b.serve_stream("one", one)
         chunks = pair.a.stream("b", "one", b"")
         assert await anext(chunks) == b"1"
-        (call_id,) = pair.a._calling
+        (call_id,) = pair.a._outgoing
         for _ in range(20):
-            pair.b_mesh.send("a", LinkClass.API, encode(Chunk(call_id, b"more")))
+            pair.b_mesh.send("a", TrafficClass.API, encode(StreamChunk(call_id, b"more")))
         with pytest.raises(Unavailable, check=transcribed()):
             async for _ in chunks:
                 pass

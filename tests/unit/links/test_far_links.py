@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from node.links import LinkClass, MeshTransport
-from node.links.liveness import Liveness, Verdict
-from raft.messages import BYTES_COME
+from node.peers import MeshTransport, TrafficClass
+from node.peers.liveness import LivenessTracker, LivenessVerdict
+from raft.messages import PARTIAL_FRAME_NOTICE
 from tests.unit.links.rig import mesh, quick
 from tests.waiting import until
 
@@ -28,16 +28,16 @@ async def test_the_log_hears_of_each_piece_of_a_long_frame_only_from_another_reg
         await sender.start("a", lambda peer, frame: None, lambda peer: None)
         await receiver.start("b", lambda peer, frame: heard.append(frame), lambda peer: None)
         sender.set_members({"b": f"127.0.0.1:{await b.listen('127.0.0.1', 0)}"})
-        await a.wait_up("b", LinkClass.RAFT, timeout_s=5)
+        await a.wait_up("b", TrafficClass.RAFT, timeout_s=5)
         if known == "after the link":
-            a.reach_far("b")
-            b.reach_far("a")
+            a.use_cross_region_settings("b")
+            b.use_cross_region_settings("a")
         sender.send("b", FRAME)
         await until(lambda: FRAME in heard)
         is_far = known != "never"
-        assert heard == [BYTES_COME] * 3 * is_far + [FRAME]
+        assert heard == [PARTIAL_FRAME_NOTICE] * 3 * is_far + [FRAME]
         for end, peer in ((a, "b"), (b, "a")):
-            link = end._link(peer, LinkClass.RAFT)
+            link = end._link(peer, TrafficClass.RAFT)
             assert (link._liveness.silent_s_max == quick().far_silent_s) == is_far
             if sys.platform == "linux":
                 repeats_soon = link._socket._transport.get_extra_info("socket").getsockopt(
@@ -49,7 +49,7 @@ async def test_the_log_hears_of_each_piece_of_a_long_frame_only_from_another_reg
 
 
 def test_a_link_with_more_patience_ends_when_that_is_over():
-    liveness = Liveness(now=0.0, interval_s=0.5)
+    liveness = LivenessTracker(now=0.0, interval_s=0.5)
     liveness.silent_s_max = 2.5
-    verdicts = [liveness.tick(step / 2, handed_bytes=0, clogged_bytes=0) for step in range(1, 7)]
-    assert verdicts == [Verdict.PING] * 5 + [Verdict.DEAD]
+    verdicts = [liveness.tick(step / 2, handed_bytes=0, buffered_bytes=0) for step in range(1, 7)]
+    assert verdicts == [LivenessVerdict.PING] * 5 + [LivenessVerdict.DEAD]

@@ -17,15 +17,15 @@ import uvloop
 from aiohttp import web
 
 from node.errors import Unavailable
-from node.links import LinkClass, Mesh, wire
-from node.links.hello import Hello, decode_refusal
-from node.links.link import DialledSocket
-from node.links.settings import LinkSettings
+from node.peers import Mesh, TrafficClass, wire
+from node.peers.connection import DialledSocket
+from node.peers.hello import PeerHello, decode_refusal
+from node.peers.settings import PeerSettings
 from tests.transcripts import transcribed
 from tests.unit.links.rig import CLUSTER, End, contexts, ends, mesh, quick
 from tests.waiting import until
 
-TASK = LinkClass.TASK
+TASK = TrafficClass.TASK
 
 
 @pytest.fixture(params=[False, True], ids=["plain", "tls"])
@@ -102,16 +102,16 @@ async def test_a_frame_over_the_bound_is_not_taken_and_the_link_stays() -> None:
 
 async def test_classes_have_links_of_their_own() -> None:
     async with ends("a", "b") as (a, b):
-        raft_a, raft_b = End(a.mesh, LinkClass.RAFT), End(b.mesh, LinkClass.RAFT)
+        raft_a, raft_b = End(a.mesh, TrafficClass.RAFT), End(b.mesh, TrafficClass.RAFT)
         a.mesh.want("b", TASK)
-        a.mesh.want("b", LinkClass.RAFT)
+        a.mesh.want("b", TrafficClass.RAFT)
         await until(lambda: a.heard and raft_a.heard)
-        a.mesh.send("b", LinkClass.RAFT, b"vote")
+        a.mesh.send("b", TrafficClass.RAFT, b"vote")
         a.mesh.send("b", TASK, b"work")
         await until(lambda: b.frames and raft_b.frames)
         assert (b.frames, raft_b.frames) == ([("a", b"work")], [("a", b"vote")])
-        assert a.mesh.peers_up(TASK) == a.mesh.peers_up(LinkClass.RAFT) == ["b"]
-        assert a.mesh.peers_up(LinkClass.API) == []
+        assert a.mesh.peers_up(TASK) == a.mesh.peers_up(TrafficClass.RAFT) == ["b"]
+        assert a.mesh.peers_up(TrafficClass.API) == []
 
 
 async def test_nothing_is_queued_without_a_link() -> None:
@@ -161,13 +161,13 @@ async def test_a_fault_of_a_handler_is_logged_and_the_link_lives_on(caplog: pyte
 
 async def test_links_are_neither_dialled_nor_accepted_before_their_frames_are_taken() -> None:
     async with ends("a", "b") as (a, b):
-        a.mesh.want("b", LinkClass.RAFT)
+        a.mesh.want("b", TrafficClass.RAFT)
         await asyncio.sleep(0)
         assert a.mesh.stats().dials == 0
-        raft_a = End(a.mesh, LinkClass.RAFT)
+        raft_a = End(a.mesh, TrafficClass.RAFT)
         await until(lambda: a.mesh.stats().dials_failed)
         assert raft_a.status("b").last_error == transcribed("b", b.address, "raft")
-        End(b.mesh, LinkClass.RAFT)
+        End(b.mesh, TrafficClass.RAFT)
         await until(lambda: raft_a.heard == [("up", "b")], timeout_s=5)
         with pytest.raises(RuntimeError):
             a.mesh.handle(TASK, on_frames=lambda peer, frames: None)
@@ -302,13 +302,13 @@ async def test_a_peer_that_lost_its_end_is_not_kept_out_by_the_others_belief() -
         a.mesh.want("b", TASK)
         await until(lambda: a.heard and b.heard)
         zombie = b.mesh._pairs["a", TASK].link
-        zombie.lower = lambda reason: None  # type: ignore[method-assign]  # the connection stays, deaf
+        zombie.close = lambda reason: None  # type: ignore[method-assign]  # the connection stays, deaf
         zombie._socket.abort = lambda: None  # type: ignore[method-assign]
         b.mesh._down(zombie, "lost")
         b.mesh.want("a", TASK)
         await until(lambda: len(b.heard) == 3)
         assert a.heard[1] == ("down", "b", transcribed())
-        del zombie.lower, zombie._socket.abort
+        del zombie.close, zombie._socket.abort
 
 
 async def test_a_peer_that_does_not_answer_is_taken_for_gone() -> None:
@@ -317,7 +317,7 @@ async def test_a_peer_that_does_not_answer_is_taken_for_gone() -> None:
         a.mesh.want("b", TASK)
         await until(lambda: a.heard and b.heard)
         deaf = b.mesh._pairs["a", TASK].link
-        deaf._take = lambda message: None  # type: ignore[method-assign]
+        deaf._on_message = lambda message: None  # type: ignore[method-assign]
         deaf.tick = lambda now: None  # type: ignore[method-assign]
         await until(lambda: len(a.heard) >= 2, timeout_s=5)
         assert a.heard[1][:2] == ("down", "b")
@@ -456,7 +456,7 @@ async def test_with_tls_another_cluster_is_known_by_its_certificate() -> None:
 
 
 async def silent_connection_is_closed() -> None:
-    made = mesh("a", tls=True, settings=LinkSettings(handshake_timeout_s=0.1))
+    made = mesh("a", tls=True, settings=PeerSettings(handshake_timeout_s=0.1))
     port = await made.listen("127.0.0.1", 0)
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -548,7 +548,7 @@ async def test_a_removed_node_loses_its_links_and_gets_no_new_ones(tls: bool) ->
 
 async def test_links_are_renewed_without_a_moment_without_one_and_what_is_untrusted_goes() -> None:
     async with ends("a", "b", tls=True, settings=quick(renewal_s=0.3)) as (a, b):
-        a.mesh.want("b", LinkClass.TASK)
+        a.mesh.want("b", TrafficClass.TASK)
         await until(lambda: a.mesh.is_up("b", a.cls) and b.mesh.is_up("a", b.cls))
         first = a.mesh._pairs["b", a.cls].link
         a.mesh.renew_links(lambda certificate: True)
@@ -593,7 +593,7 @@ async def raw(address: str):
 
 
 def hello(**changes: object) -> bytes:
-    said = Hello(1, 1, CLUSTER, "x", "1", "task", "b", "instance", "link")
+    said = PeerHello(1, 1, CLUSTER, "x", "1", "task", "b", "instance", "link")
     return wire.encode_struct(wire.HELLO, msgspec.structs.replace(said, **changes))
 
 
@@ -605,7 +605,7 @@ def hello(**changes: object) -> bytes:
         b"\x01",
         b"\x01\xc1",
         b"\x01" + msgspec.msgpack.encode({"a": 1}),
-        wire.encode_struct(wire.FRAMES, Hello(1, 1, CLUSTER, "x", "1", "task", "b", "i", "l")),
+        wire.encode_struct(wire.FRAMES, PeerHello(1, 1, CLUSTER, "x", "1", "task", "b", "i", "l")),
         hello(node_id=""),
         hello(node_id="x" * 65),
         hello(link=""),
@@ -710,16 +710,16 @@ async def test_routes_of_others_are_served_and_know_their_caller(tls: bool) -> N
     b = mesh("b", tls=tls)
     b.add_route("POST", "/cluster/who", who)
     async with strangers(mesh("a", tls=tls), b) as (a, end):
-        answer = await a.mesh.client.ask(end.address, "/cluster/who", b"", answer_bytes_max=10)
+        answer = await a.mesh.client.post(end.address, "/cluster/who", b"", answer_bytes_max=10)
         assert answer == (b"a" if tls else b"None")
         with pytest.raises(Unavailable, check=transcribed("0")):
-            await a.mesh.client.ask(end.address, "/cluster/who", b"", answer_bytes_max=0)
+            await a.mesh.client.post(end.address, "/cluster/who", b"", answer_bytes_max=0)
         with pytest.raises(Unavailable, match="404"):
-            await a.mesh.client.ask(end.address, "/cluster/nothing", b"", answer_bytes_max=10)
+            await a.mesh.client.post(end.address, "/cluster/nothing", b"", answer_bytes_max=10)
         b.refuse("a")
         if tls:
             with pytest.raises(Unavailable, match="403"):
-                await a.mesh.client.ask(end.address, "/cluster/who", b"", answer_bytes_max=10)
+                await a.mesh.client.post(end.address, "/cluster/who", b"", answer_bytes_max=10)
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/cluster/who"), ("GET", "/cluster/link")])

@@ -10,20 +10,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.links import glare, wire
-from node.links.hello import Hello, judge, protocol_of
-from node.links.liveness import Liveness, Verdict
-from node.links.outbox import FRAME_OVERHEAD_BYTES, Outbox
-from node.links.settings import ClassLimits
+from node.peers import dial_conflicts, wire
+from node.peers.hello import PeerHello, check_hello, protocol_of
+from node.peers.liveness import LivenessTracker, LivenessVerdict
+from node.peers.send_queue import FRAME_OVERHEAD_BYTES, SendQueue
+from node.peers.settings import TrafficLimits
 
 
-def outbox(*, frame: int = 1000, queue: int = 10_000, message: int = 100) -> Outbox:
-    return Outbox(frame_bytes_max=frame, queue_bytes_max=queue, message_bytes_max=message)
+def outbox(*, frame: int = 1000, queue: int = 10_000, message: int = 100) -> SendQueue:
+    return SendQueue(frame_bytes_max=frame, queue_bytes_max=queue, message_bytes_max=message)
 
 
-def unpack(box: Outbox, frame_bytes_max: int = 1000) -> tuple[list[bytes], int]:
+def unpack(box: SendQueue, frame_bytes_max: int = 1000) -> tuple[list[bytes], int]:
     """Everything that waits, as the other side would read it, and in how many messages."""
-    pieces, frames, messages = wire.Pieces(frame_bytes_max), [], 0
+    pieces, frames, messages = wire.FrameAssembler(frame_bytes_max), [], 0
     while (message := box.take()) is not None:
         box.written()
         messages += 1
@@ -67,14 +67,14 @@ def test_a_queue_takes_frames_up_to_its_bound_and_room_comes_back() -> None:
     taken = sum(box.put(bytes(936)) for _ in range(20))  # 1,000 with what a frame costs
     assert taken == 10
     assert box.queued_bytes == box.peak_bytes == 10_000
-    assert not box.has_room(0)
+    assert not box.has_space(0)
     box.take()
     assert not box.put(bytes(936))  # still in our hands
     box.written()
     assert box.put(bytes(936))
     box.clear()
     assert (box.queued_bytes, box.take()) == (0, None)
-    assert box.has_room(1000)
+    assert box.has_space(1000)
 
 
 def test_tiny_frames_are_bounded_by_what_they_cost() -> None:
@@ -84,17 +84,19 @@ def test_tiny_frames_are_bounded_by_what_they_cost() -> None:
 
 def test_limits_that_contradict_themselves_are_refused() -> None:
     with pytest.raises(ValueError):
-        ClassLimits(frame_bytes_max=2, queue_bytes_max=1, ping_interval_s=1)
+        TrafficLimits(frame_bytes_max=2, queue_bytes_max=1, ping_interval_s=1)
 
 
 # ---- liveness ---------------------------------------------------------------------------------------------------
 
 
-def run_ticks(live: Liveness, times: list[float], **bytes_: int) -> list[Verdict]:
+def run_ticks(live: LivenessTracker, times: list[float], **bytes_: int) -> list[LivenessVerdict]:
     verdicts = []
     for now in times:
-        verdict = live.tick(now, handed_bytes=bytes_.get("handed", 0), clogged_bytes=bytes_.get("clogged", 0))
-        if verdict is Verdict.PING:
+        verdict = live.tick(
+            now, handed_bytes=bytes_.get("handed", 0), buffered_bytes=bytes_.get("clogged", 0)
+        )
+        if verdict is LivenessVerdict.PING:
             live.ping(now)
         verdicts.append(verdict)
     return verdicts
@@ -105,63 +107,66 @@ def steps(start: float, end: float, step: float = 0.25) -> list[float]:
 
 
 def test_a_silent_peer_is_asked_each_interval_and_dead_after_three() -> None:
-    live = Liveness(now=0.0, interval_s=1.0, phase=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0, phase=1.0)
     verdicts = run_ticks(live, steps(0.25, 3.25))
-    asked = [0.25 + 0.25 * index for index, verdict in enumerate(verdicts) if verdict is Verdict.PING]
+    asked = [0.25 + 0.25 * index for index, verdict in enumerate(verdicts) if verdict is LivenessVerdict.PING]
     assert asked == [1.0, 2.0, 3.0]
-    assert verdicts[-1] is Verdict.DEAD
-    assert Verdict.DEAD not in verdicts[:-1]
+    assert verdicts[-1] is LivenessVerdict.DEAD
+    assert LivenessVerdict.DEAD not in verdicts[:-1]
 
 
 def test_whatever_is_heard_keeps_a_link() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     for now in steps(0.25, 60.0):
         if now % 2.0 == 0:
             live.heard(now)
-        assert run_ticks(live, [now]) != [Verdict.DEAD]
+        assert run_ticks(live, [now]) != [LivenessVerdict.DEAD]
 
 
 def test_a_clogged_connection_that_moves_keeps_a_link_and_one_that_stands_still_does_not() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     for number, now in enumerate(steps(0.25, 20.0)):
-        assert live.tick(now, handed_bytes=1000 + number, clogged_bytes=1000) is not Verdict.DEAD
-    assert run_ticks(live, steps(20.25, 23.0), handed=1079, clogged=1000)[-1] is not Verdict.DEAD
-    assert run_ticks(live, steps(23.25, 23.25), handed=1079, clogged=1000) == [Verdict.DEAD]
+        assert live.tick(now, handed_bytes=1000 + number, buffered_bytes=1000) is not LivenessVerdict.DEAD
+    assert run_ticks(live, steps(20.25, 23.0), handed=1079, clogged=1000)[-1] is not LivenessVerdict.DEAD
+    assert run_ticks(live, steps(23.25, 23.25), handed=1079, clogged=1000) == [LivenessVerdict.DEAD]
 
 
 def test_pings_that_the_system_takes_prove_nothing() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
-    verdicts = [live.tick(now, handed_bytes=int(now * 100), clogged_bytes=0) for now in steps(0.25, 3.25)]
-    assert verdicts[-1] is Verdict.DEAD
+    live = LivenessTracker(now=0.0, interval_s=1.0)
+    verdicts = [live.tick(now, handed_bytes=int(now * 100), buffered_bytes=0) for now in steps(0.25, 3.25)]
+    assert verdicts[-1] is LivenessVerdict.DEAD
 
 
 def test_a_busy_link_is_asked_for_its_round_trip_time_alone() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     asked_at = []
     for now in steps(0.25, 65.0):
         if now <= 60.0:
             live.heard(now - 0.1)
-        if live.tick(now, handed_bytes=int(now * 100), clogged_bytes=0) is Verdict.PING:
+        if live.tick(now, handed_bytes=int(now * 100), buffered_bytes=0) is LivenessVerdict.PING:
             live.ping(now)
             asked_at.append(now)
     assert asked_at[:5] == [0.25, 30.25, 60.25, 61.25, 62.25]
 
 
 def test_heartbeats_that_come_just_after_each_tick_need_no_pings() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     live.ping(0.0)
     for second in range(1, 20):
-        assert live.tick(second + 0.01 * (second % 3), handed_bytes=second, clogged_bytes=0) is Verdict.FINE
+        assert (
+            live.tick(second + 0.01 * (second % 3), handed_bytes=second, buffered_bytes=0)
+            is LivenessVerdict.FINE
+        )
         live.heard(second + 0.02 * (second % 2))
 
 
 def test_who_only_hears_says_something_in_every_interval() -> None:
     """The other side may wait for a word in vain: what it has asked can lie in the system's buffers for long."""
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     asked_at = []
     for now in steps(0.25, 10.0):
         live.heard(now)
-        if live.tick(now, handed_bytes=len(asked_at) * 10, clogged_bytes=0) is Verdict.PING:
+        if live.tick(now, handed_bytes=len(asked_at) * 10, buffered_bytes=0) is LivenessVerdict.PING:
             live.ping(now)
             asked_at.append(now)
     assert len(asked_at) >= 7
@@ -169,16 +174,16 @@ def test_who_only_hears_says_something_in_every_interval() -> None:
 
 
 def test_a_late_tick_blames_nobody_and_asks_anew() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     run_ticks(live, [0.25, 0.5])
-    assert run_ticks(live, [30.0]) == [Verdict.PING]  # this process was stopped
+    assert run_ticks(live, [30.0]) == [LivenessVerdict.PING]  # this process was stopped
     verdicts = run_ticks(live, steps(30.25, 32.25))
-    assert verdicts[-1] is Verdict.DEAD
-    assert Verdict.DEAD not in verdicts[:-1]
+    assert verdicts[-1] is LivenessVerdict.DEAD
+    assert LivenessVerdict.DEAD not in verdicts[:-1]
 
 
 def test_round_trip_times_are_smoothed_and_only_the_newest_ping_counts() -> None:
-    live = Liveness(now=0.0, interval_s=1.0)
+    live = LivenessTracker(now=0.0, interval_s=1.0)
     first = live.ping(1.0)
     live.pong(1.1, first)
     assert live.rtt_s == pytest.approx(0.1)
@@ -193,8 +198,8 @@ def test_round_trip_times_are_smoothed_and_only_the_newest_ping_counts() -> None
 # ---- glare ------------------------------------------------------------------------------------------------------
 
 
-def said(node_id: str, to: str, **fields: str) -> Hello:
-    return Hello(
+def said(node_id: str, to: str, **fields: str) -> PeerHello:
+    return PeerHello(
         1, 1, "c", node_id, "1", "task", to, fields.get("instance", "i"), "new", fields.get("without", "")
     )
 
@@ -202,17 +207,19 @@ def said(node_id: str, to: str, **fields: str) -> Hello:
 @pytest.mark.parametrize(("here", "there"), [("a", "b"), ("b", "a")])
 def test_both_ends_keep_the_same_link_and_it_is_the_smaller_ones(here: str, there: str) -> None:
     """`here` has dialled `there` and is up; `there`'s hello comes in. `there` was welcomed, while `here`'s is up."""
-    keeps_own = glare.stays(node_id=here, outgoing=True, link="old", instance="i", hello=said(there, here))
+    keeps_own = dial_conflicts.existing_wins(
+        node_id=here, outgoing=True, link="old", instance="i", hello=said(there, here)
+    )
     assert keeps_own == (here == "a")
-    theirs_takes_new = glare.newer_stays(node_id=there, peer=here, outgoing=False)
+    theirs_takes_new = dial_conflicts.newer_wins(node_id=there, peer=here, outgoing=False)
     assert theirs_takes_new == (not keeps_own)
-    assert glare.holds_back("a", "b")
-    assert not glare.holds_back("b", "a")
+    assert dial_conflicts.defers_response("a", "b")
+    assert not dial_conflicts.defers_response("b", "a")
 
 
 def test_who_lost_a_link_is_let_in_again() -> None:
     def stays(outgoing: bool = True, **fields: str) -> bool:
-        return glare.stays(
+        return dial_conflicts.existing_wins(
             node_id="a", outgoing=outgoing, link="old", instance="i", hello=said("b", "a", **fields)
         )
 
@@ -239,12 +246,12 @@ def test_who_lost_a_link_is_let_in_again() -> None:
 def test_the_newest_common_protocol_is_spoken(
     theirs: tuple[int, int], ours: tuple[int, int], spoken: int | None
 ) -> None:
-    hello = Hello(theirs[0], theirs[1], "c", "a", "1", "task", "b", "i", "l")
+    hello = PeerHello(theirs[0], theirs[1], "c", "a", "1", "task", "b", "i", "l")
     assert protocol_of(hello, own_min=ours[0], own_max=ours[1]) == spoken
 
 
 def test_a_dialler_with_our_own_id_is_a_copy() -> None:
-    refusal = judge(
+    refusal = check_hello(
         said("b", "b"),
         node_id="b",
         cluster_id="c",
@@ -265,7 +272,7 @@ def test_a_dialler_with_our_own_id_is_a_copy() -> None:
 def test_no_bytes_make_the_readers_raise_anything_but_garbage(body: bytes) -> None:
     for kind in (wire.FRAMES, wire.BYE):
         message = bytes((kind,)) + body
-        with contextlib.suppress(wire.Garbage):
+        with contextlib.suppress(wire.MalformedPeerMessage):
             wire.decode_frames(message)
         assert isinstance(wire.decode_bye(message), str)
     assert wire.encode_pong(b"\x07" + body)[0] == wire.PONG

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from gossip import Address, Gossip, Keyring, Settings
+from gossip import Address, Gossip, GossipSettings, Keyring
 from gossip.errors import StreamFailed
 from gossip.stream import Streams
-from node.links import LinkClass, Mesh, MeshStreams, MeshTransport
-from node.links.gossip_streams import GOSSIP_PATH
+from node.peers import Mesh, MeshStreams, MeshTransport, TrafficClass
+from node.peers.gossip_streams import GOSSIP_PATH
 from raft.transport import Transport
 from tests.transcripts import transcribed
 from tests.unit.links.rig import mesh
@@ -58,7 +58,7 @@ async def test_members_are_linked_and_their_frames_arrive_in_order(tls: bool) ->
         addresses = {each.mesh.node_id: each.address for each in made}
         for each in made:
             each.transport.set_members(addresses)
-        await until(lambda: all(len(each.mesh.peers_up(LinkClass.RAFT)) == 2 for each in made))
+        await until(lambda: all(len(each.mesh.peers_up(TrafficClass.RAFT)) == 2 for each in made))
         for number in range(100):
             made[0].transport.send("b", bytes([number]))
             made[0].transport.send("c", bytes([number]))
@@ -69,7 +69,7 @@ async def test_members_are_linked_and_their_frames_arrive_in_order(tls: bool) ->
 async def test_a_learner_answers_a_leader_that_it_does_not_know() -> None:
     async with logs("a", "b") as (leader, learner):
         leader.transport.set_members({"a": leader.address, "b": learner.address})
-        await until(lambda: leader.mesh.is_up("b", LinkClass.RAFT))
+        await until(lambda: leader.mesh.is_up("b", TrafficClass.RAFT))
         leader.transport.send("b", b"append")
         await until(lambda: learner.frames == [("a", b"append")])
         learner.transport.send("a", b"reply")
@@ -79,7 +79,7 @@ async def test_a_learner_answers_a_leader_that_it_does_not_know() -> None:
 async def test_a_lost_link_is_told_and_a_frame_without_a_link_is_dropped() -> None:
     async with logs("a", "b") as (a, b):
         a.transport.set_members({"b": b.address})
-        await until(lambda: a.mesh.is_up("b", LinkClass.RAFT))
+        await until(lambda: a.mesh.is_up("b", TrafficClass.RAFT))
         await b.mesh.close()
         await until(lambda: a.lost == ["b"])
         a.transport.send("b", b"x")
@@ -89,7 +89,7 @@ async def test_a_lost_link_is_told_and_a_frame_without_a_link_is_dropped() -> No
 async def test_who_is_no_member_any_more_is_no_longer_wanted() -> None:
     async with logs("a", "b") as (a, b):
         a.transport.set_members({"b": b.address})
-        await until(lambda: a.mesh.is_up("b", LinkClass.RAFT))
+        await until(lambda: a.mesh.is_up("b", TrafficClass.RAFT))
         a.transport.set_members({})
         (status,) = a.mesh.links()
         assert (status.up, status.wanted) == (True, False)
@@ -99,18 +99,18 @@ async def test_an_address_that_the_mesh_knows_is_newer_than_the_logs() -> None:
     async with logs("a", "b") as (a, b):
         a.mesh.set_address("b", b.address)
         a.transport.set_members({"b": "127.0.0.1:1"})
-        await until(lambda: a.mesh.is_up("b", LinkClass.RAFT))
+        await until(lambda: a.mesh.is_up("b", TrafficClass.RAFT))
 
 
 async def test_a_closed_transport_delivers_nothing_more() -> None:
     async with logs("a", "b") as (a, b):
         a.transport.set_members({"b": b.address})
-        await until(lambda: a.mesh.is_up("b", LinkClass.RAFT) and b.mesh.is_up("a", LinkClass.RAFT))
+        await until(lambda: a.mesh.is_up("b", TrafficClass.RAFT) and b.mesh.is_up("a", TrafficClass.RAFT))
         await a.transport.close()
         b.transport.send("a", b"late")
         await until(lambda: a.mesh.links()[0].received_frames == 1)
         await b.mesh.close()
-        await until(lambda: not a.mesh.is_up("b", LinkClass.RAFT), timeout_s=5)
+        await until(lambda: not a.mesh.is_up("b", TrafficClass.RAFT), timeout_s=5)
         assert (a.frames, a.lost) == ([], [])
 
 
@@ -133,7 +133,7 @@ async def test_gossip_joins_over_the_cluster_port(tls: bool, tmp_path: Path) -> 
                 cluster_id="c",
                 bind=Address("127.0.0.1", 0),
                 seeds=[str(gossips[0].address)] if gossips else [],
-                settings=Settings(),
+                settings=GossipSettings(),
                 streams=streams,
             )
             gossips.append(await stack.enter_async_context(gossip))

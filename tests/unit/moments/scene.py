@@ -8,21 +8,21 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from node.coordinator.leader.views import nobody_runs, view_of
-from node.coordinator.replay.evaluating import Evaluate, FindFirst
-from node.coordinator.replay.forking.job import MakeFork
-from node.coordinator.replay.moment import ShowMoment
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.replay.evaluation import EvaluateJob, FindFirstEventJob
+from node.coordinator.replay.forks.job import PrepareForkJob
+from node.coordinator.replay.state_at_event import StateAtEventJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
-from node.coordinator.run.moves import Inherited
-from node.coordinator.state.journal import expand
+from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.state.executions.journal import expand
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
+from node.language import codec
+from node.language.steps.base import HttpResponse
+from node.language.values import from_json, to_json
 from tests.features.migrations.play import TENANT, Play, compiled
 from tests.replaying import Witness, WitnessReading
-from workflow import codec
-from workflow.steps.base import HttpResponse
-from workflow.values import from_json, to_json
 
 
 class Answers:
@@ -57,9 +57,9 @@ class Kept(WitnessReading):
     def plan(self, payload):
         return compiled(payload)[1]
 
-    def opened(self, encoded):
+    def decrypt(self, encoded):
         self.seen.append(encoded)
-        return self.masks.get(encoded) or super().opened(encoded)
+        return self.masks.get(encoded) or super().decrypt(encoded)
 
 
 class Scene(Play):
@@ -96,15 +96,19 @@ class Scene(Play):
         """From here on the fork, y, is shown."""
         definition = self.state.definitions[self.x().plan]
         context = self.x().context if inputs is None else codec.encode(from_json(inputs))
-        job = MakeFork("x", definition.payload, encode(definition.plan), context, at, has_inputs=bool(inputs))
-        made = job.answer(self.reading)
+        job = PrepareForkJob(
+            "x", definition.payload, encode(definition.plan), context, at, has_inputs=bool(inputs)
+        )
+        made = job.execute(self.reading)
         record = encode_execution(msgspec.structs.replace(decode_execution(made.record), id="y"))
-        inherited = msgspec.msgpack.decode(made.inherited, type=Inherited)
+        inherited = msgspec.msgpack.decode(made.inherited, type=InheritedValues)
         self.do(c.ForkAt("y", record, "", TENANT, "ann", "", at=at, inherited=inherited))
         self.shown = "y"
 
     def redrive(self, edited):
-        self.do(c.RedriveLetters(list(self.state.deadletters.letters), codec.encode(from_json(edited))))
+        self.do(
+            c.RedriveDeadLettersCommand(list(self.state.deadletters.letters), codec.encode(from_json(edited)))
+        )
 
     def seq(self, type, step=None, path=None, nth=0):
         """Of an event."""
@@ -114,13 +118,13 @@ class Scene(Play):
         return found[nth].seq
 
     def at(self, at=None, path=None, step=None):
-        return self.reading.ask(ShowMoment(self.shown, at, path, step))
+        return self.reading.ask(StateAtEventJob(self.shown, at, path, step))
 
     def value(self, expression, at=None, path=None, step=None):
-        return plain(self.reading.ask(Evaluate(self.shown, expression, at, path, step)).value)
+        return plain(self.reading.ask(EvaluateJob(self.shown, expression, at, path, step)).value)
 
     def first(self, expression, at=None, path=None, step=None):
-        return self.reading.ask(FindFirst(self.shown, expression, at, path, step))
+        return self.reading.ask(FindFirstEventJob(self.shown, expression, at, path, step))
 
 
 def plain(encoded):

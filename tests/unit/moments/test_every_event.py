@@ -8,10 +8,10 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.leader.views import nobody_runs, view_of
-from node.coordinator.replay import long_views
-from node.coordinator.replay.moment import ShowMoment
-from node.coordinator.replay.sight import Sight
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.replay import incremental_views
+from node.coordinator.replay.inspector import ExecutionInspector
+from node.coordinator.replay.state_at_event import StateAtEventJob
 from tests.features.migrations.test_every_moment import agreeing, differing, drawn, valid
 from tests.unit.coordinator.test_recording import wander
 from tests.unit.moments.scene import Answers, Kept, Scene, plain
@@ -95,8 +95,8 @@ async def test_a_fork_shows_what_it_has_kept_as_its_origin_did(seed):
 def check_step(scene, moment):
     """The expression of a step gives its result once more; each name of what it got gives that."""
     event, values = moment.event, moment.step_values
-    sight = Sight(scene.reading, scene.shown)
-    step = sight.step(sight.place(event.seq, None, None))
+    sight = ExecutionInspector(scene.reading, scene.shown)
+    step = sight.step(sight.position(event.seq, None, None))
     if step.type == "expression":
         assert scene.value(step.step.data["expression"], event.seq - 1) == plain(values.gave)
     if step.type == "counter":
@@ -112,9 +112,11 @@ def test_whatever_happens_each_event_shows_what_it_tells_and_the_last_is_the_exe
     for x, definition in witness.latest.values():
         definition.payload = b""  # its steps have no data: as if that were not kept any more
         for at in range(1, reading.timeline(x.id).last + 1):
-            check_event(reading.ask(ShowMoment(x.id, at)))
+            check_event(reading.ask(StateAtEventJob(x.id, at)))
         if x.status:
-            assert reading.ask(ShowMoment(x.id)).view == view_of(x, definition.plan, nobody_runs, steps=True)
+            assert reading.ask(StateAtEventJob(x.id)).view == view_of(
+                x, definition.plan, nobody_runs, steps=True
+            )
 
 
 @pytest.mark.parametrize("seed", range(20 if IS_SOAK else 2))
@@ -124,7 +126,7 @@ def test_views_are_the_same_whether_the_beginning_of_the_journal_is_read_again_o
     jobs = []
     for x, definition in witness.latest.values():
         definition.payload = b""
-        jobs += [ShowMoment(x.id, at) for at in range(reading.timeline(x.id).last, 0, -1)]
-    whole = [job.answer(reading).view for job in jobs]
-    monkeypatch.setattr(long_views, "ENTRIES_APART", 4)
-    assert [job.answer(reading).view for job in jobs] == whole
+        jobs += [StateAtEventJob(x.id, at) for at in range(reading.timeline(x.id).last, 0, -1)]
+    whole = [job.execute(reading).view for job in jobs]
+    monkeypatch.setattr(incremental_views, "PREFIX_INTERVAL", 4)
+    assert [job.execute(reading).view for job in jobs] == whole

@@ -1,7 +1,7 @@
 """A recording leans on the record, which retries and migrations change."""
 
 from node.coordinator.run import commands as c
-from node.coordinator.run.moves import Before
+from node.coordinator.run.recordings.recorded_events import PriorRecord
 from node.coordinator.state.state import encode_execution
 from tests.features.migrations.play import ALONE, signal, value
 from tests.features.migrations.test_rule import chain, shifted
@@ -36,7 +36,7 @@ async def test_wherever_it_is_cut_it_shows_the_states_of_then_or_none():
     assert witness.check()
     [(recording, (x, definition))] = witness.latest.items()
     moved, states = witness.moved[recording], witness.states[recording]
-    migrations = [number + 1 for _, number, move in moved if isinstance(move, Before) and move.control]
+    migrations = [number + 1 for _, number, move in moved if isinstance(move, PriorRecord) and move.control]
     for count in range(len(moved)):
         timeline = timeline_of(x, definition, moved[:count])
         shown = count if count >= migrations[1] else migrations[0] if count >= migrations[0] else 0

@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay import changes, moment, sight
+from node.coordinator.replay import changes, inspector, state_at_event
 from node.coordinator.run import commands as c
 from node.errors import ExpressionInvalid, NoSuchEvent, NotRecorded, RequestInvalid, TooLarge
+from node.language.steps.base import StepFailed, StepType
 from tests.features.migrations.play import ALONE, LETTER, delay, signal, value
 from tests.marked import flow, step
 from tests.transcripts import transcribed
 from tests.unit.moments.scene import Answers, Scene, changed, got, plain, results, statuses
 from tests.unit.origins.rig import Runs
-from workflow.steps.base import StepFailed, StepType
 
 BASKETS = [{"total": 30}, {"total": 27}, {"total": 12}, {"total": 40}]
 TWICE = {"policy": {"retry": {"max_attempts": 2}}}
@@ -139,7 +139,7 @@ async def test_each_round_of_a_while_loop_has_its_own_values():
 
 
 async def test_rounds_that_the_history_sums_up_are_there_all_the_same(monkeypatch):
-    monkeypatch.setattr(moment, "ROUNDS_MAX", 5)
+    monkeypatch.setattr(state_at_event, "ROUNDS_MAX", 5)
     monkeypatch.setattr(changes, "CHANGED_MAX", 7)
     loop = step("all", "for_each", items=list(range(60)))
     scene = Scene(flow(loop, value("square", "item * item"), edges="all.item>square"))
@@ -225,7 +225,9 @@ async def test_a_step_that_has_given_a_result_has_not_the_error_of_the_attempt_b
     send = step("b", "http", {"policy": {"retry": {"max_attempts": 3}}}, url="http://127.0.0.1/b")
     await runs.through(level1(step("a", "flaky"), send))
     failed = [event.seq for event in runs.events("x") if event.type == "attempt_failed"]
-    first, second = [runs.reading.ask(moment.ShowMoment("x", at, step="a")).step_values for at in failed]
+    first, second = [
+        runs.reading.ask(state_at_event.StateAtEventJob("x", at, step="a")).step_values for at in failed
+    ]
     assert (first.gave, first.error.node) == (None, "a")
     assert (plain(second.gave), second.error) == (2, None)
 
@@ -353,11 +355,14 @@ async def test_a_value_of_very_many_parts_is_refused_and_a_moment_opens_without_
     with pytest.raises(TooLarge, check=transcribed("200000")):
         scene.value("range(20).reduce((a, x) => [a, a], 1)")
     assert scene.value("range(200).reduce((a, x) => [a], 1)")
-    monkeypatch.setattr(sight, "SHOWN_PARTS_MAX", 20)
-    monkeypatch.setattr(sight, "SHOWN_BYTES_MAX", 1000)
-    assert plain(scene.at().variables) == {"many": sight.TOO_BIG, "long": sight.TOO_BIG, "few": [1]}
-    assert changed(scene.at(scene.seq("step_completed", "many")))["variables.many"] == (None, sight.TOO_BIG)
-    assert scene.reading.masked == {sight.TOO_BIG}
+    monkeypatch.setattr(inspector, "SHOWN_PARTS_MAX", 20)
+    monkeypatch.setattr(inspector, "SHOWN_BYTES_MAX", 1000)
+    assert plain(scene.at().variables) == {"many": inspector.TOO_BIG, "long": inspector.TOO_BIG, "few": [1]}
+    assert changed(scene.at(scene.seq("step_completed", "many")))["variables.many"] == (
+        None,
+        inspector.TOO_BIG,
+    )
+    assert scene.reading.masked == {inspector.TOO_BIG}
 
 
 async def test_only_what_is_read_is_opened_and_that_once():

@@ -9,19 +9,19 @@ from functools import cache
 from urllib.parse import urlsplit
 
 from node.coordinator.compiler import language_compiler
-from node.coordinator.replay.evaluating import Evaluate
-from node.coordinator.replay.origins.job import FindOrigin
+from node.coordinator.replay.evaluation import EvaluateJob
+from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.apply import apply
+from node.language import codec
+from node.language.steps.base import HttpResponse, Services, Settings
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.operators import to_plain_value
+from node.language.v2.expressions.templates import to_template_text
+from node.language.values import from_json
 from node.tenants import key_of
 from tests.features.migrations.play import TENANT, Play
 from tests.replaying import Witness, WitnessReading
-from workflow import codec
-from workflow.level2.operators import plain
-from workflow.level2.templates import shown
-from workflow.steps.base import HttpResponse, Services, Settings
-from workflow.steps.registry import LEVEL1
-from workflow.values import from_json
 
 INCOMPLETE = "cannot be"
 """The phrase that marks an incomplete origin. One test expects it, so that a rewording is noticed."""
@@ -68,7 +68,7 @@ class Runs(Play):
         self.answer = answer
         self.machine = Unchecked(self.state, Witness())
         compiler = language_compiler({**LEVEL1, **lent.get("step_types", {})})
-        self.compile = cache(lambda payload: (compiler(payload), compiler(payload).whole()))
+        self.compile = cache(lambda payload: (compiler(payload), compiler(payload).full_plan()))
         self.reading = Remembering(self.machine.witness, self.compile)
         settings = Settings(allow_http=True, allow_localhost=True)
         self._services = Services(settings, lambda: datetime.now(UTC), self._http, **lent)
@@ -104,13 +104,15 @@ class Runs(Play):
 
     def lines(self, expression, id="x", **where):
         """Each of which has the value that its name has at its event."""
-        lines = self.reading.ask(FindOrigin(id, expression, **where)).lines
+        lines = self.reading.ask(LineageJob(id, expression, **where)).lines
         for line in lines:
             if line.value is not None:
-                there = Evaluate(line.execution, line.name, line.event, line.path, line.step).answer(
+                there = EvaluateJob(line.execution, line.name, line.event, line.path, line.step).execute(
                     self.reading
                 )
-                assert plain(codec.decode(there.value)) == plain(codec.decode(line.value)), line
+                assert to_plain_value(codec.decode(there.value)) == to_plain_value(
+                    codec.decode(line.value)
+                ), line
         return lines
 
     def told(self, expression, id="x", **where):
@@ -121,7 +123,7 @@ class Runs(Play):
 
         def rows(at, depth):
             line = lines[at]
-            value = "?" if line.value is None else shown(codec.decode(line.value)) or "null"
+            value = "?" if line.value is None else to_template_text(codec.decode(line.value)) or "null"
             name = line.name + "".join(f" @{index}" for index in line.path)
             marks = ["more"] * line.more + ["again"] * line.again
             yield "  " * depth + " | ".join(filter(None, [value, name, line.kind, line.text, *marks]))

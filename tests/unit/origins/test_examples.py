@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from examples.services import Services
-from node.coordinator.replay.origins.clues import name_of
+from node.coordinator.replay.lineage.clues import name_of
 from node.coordinator.run import commands as c
+from node.language import codec
+from node.language.steps.base import NamedClient, StepType
+from node.language.v2.lineage.traces import keys_of
 from tests.unit.origins.rig import INCOMPLETE, Runs
-from workflow import codec
-from workflow.level2.traces import keys_of
-from workflow.steps.base import NamedClient, StepType
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 NAMES = sorted(path.stem for path in EXAMPLES.glob("*.json") if path.stem != "clients")
@@ -56,7 +56,7 @@ async def test_the_origin_of_every_leaf_of_every_result_ends_in_what_is_known(na
         await runs.rest()
         services.gone.clear()
         for letter in list(runs.state.deadletters.of_execution("x")):
-            runs.do(c.RedriveLetters([letter.number]))
+            runs.do(c.RedriveDeadLettersCommand([letter.number]))
         await runs.run()
     assert runs.x().status == "completed", runs.x().error
 

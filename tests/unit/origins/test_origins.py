@@ -4,25 +4,25 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from node.coordinator.replay.forking.job import MakeFork
-from node.coordinator.replay.origins import steps, tree
-from node.coordinator.replay.origins.job import FindOrigin
+from node.coordinator.replay.forks.job import PrepareForkJob
+from node.coordinator.replay.lineage import step_rules, tree
+from node.coordinator.replay.lineage.job import LineageJob
 from node.coordinator.run import commands as c
 from node.coordinator.run.commands.operations import ForkAt
-from node.coordinator.run.moves import Inherited
-from node.coordinator.run.operations import forked
+from node.coordinator.run.interventions.operation_rules import build_fork
+from node.coordinator.run.recordings.recorded_events import InheritedValues
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.state import decode_execution, encode_execution
 from node.coordinator.state.tables import encode
 from node.errors import ExpressionInvalid, NoSuchEvent
+from node.language import codec
+from node.language.steps.base import StepType
+from node.language.v2.step_types import SHAPES
+from node.language.values import from_json
 from tests.features.migrations.play import LETTER, TENANT, signal, value
 from tests.marked import flow, step
 from tests.transcripts import transcribed
 from tests.unit.origins.rig import INCOMPLETE, Runs
-from workflow import codec
-from workflow.level2.types import SHAPES
-from workflow.steps.base import StepType
-from workflow.values import from_json
 
 SHOP = "http://127.0.0.1:9"
 """Nothing is sent there: `Runs` answers."""
@@ -69,7 +69,9 @@ async def test_a_wrong_discount_is_traced_to_an_answer_and_an_input():
 
 
 def test_it_is_decided_for_every_built_in_type():
-    assert sorted([*steps.RULED, *steps.OF_ALL_THEY_GET, *steps.FROM_ELSEWHERE]) == sorted(SHAPES)
+    assert sorted(
+        [*step_rules.TRACED_STEP_TYPES, *step_rules.OPAQUE_STEP_TYPES, *step_rules.EXTERNAL_STEP_TYPES]
+    ) == sorted(SHAPES)
 
 
 ROWS = [{"p": 2, "g": "a"}, {"p": 1, "g": "b"}, {"p": 2, "g": "a"}, {"p": 0, "g": "c"}]
@@ -226,8 +228,8 @@ async def test_rounds_of_a_loop_that_is_summed_up_are_followed_and_a_wide_line_i
         "  140 | inputs.all[140] | input",
     ]
     for name, parent, count in (
-        ("node.total", 1, tree.BELOW_MAX),
-        ("node.each.results", 0, tree.FIRST_BELOW_MAX),
+        ("node.total", 1, tree.CHILDREN_MAX),
+        ("node.each.results", 0, tree.ROOT_CHILDREN_MAX),
     ):
         lines = runs.lines(name)
         assert (lines[parent].more, sum(line.parent == parent for line in lines)) == (True, count)
@@ -329,7 +331,7 @@ async def test_an_edited_input_names_what_it_replaced(is_item):
         flow(first, value("b", "n * 2", LETTER), edges="a.item>b" if is_item else "a>b"), order={"n": "x"}
     )
     await runs.rest()
-    runs.do(c.RedriveLetters([1], encoded({"n": 4})))
+    runs.do(c.RedriveDeadLettersCommand([1], encoded({"n": 4})))
     await runs.run()
     path, at = ((0,), " @0") if is_item else ((), "")
     assert runs.told("node.b", path=path) == [
@@ -345,7 +347,7 @@ async def test_results_that_people_gave_say_so():
     runs.begin(flow(signal("a"), value("b", "lacking", LETTER), value("c", "node.a + node.b")))
     await runs.rest()
     runs.do(c.SkipStep("x", 0, (), encoded(1), "ann", "", ""))
-    runs.do(c.ResolveLetter(1, encoded(2)))
+    runs.do(c.ResolveDeadLetterCommand(1, encoded(2)))
     await runs.run()
     skipped, resolved = runs.told("node.c")[1:]
     assert skipped == transcribed("  1 | node.a | given | ", "ann")
@@ -389,7 +391,7 @@ async def test_what_a_fork_has_kept_leads_into_its_origin():
     )
     await runs.through(flow(*steps), n=1)
     program = runs.state.definitions[runs.x().plan].program
-    fork = forked(runs.x(), program, "c", id="y", inputs=encoded({"n": 5}), results={"b": encoded(7)})
+    fork = build_fork(runs.x(), program, "c", id="y", inputs=encoded({"n": 5}), results={"b": encoded(7)})
     runs.do(c.Fork("y", encode_execution(fork), "c", TENANT, "ann", ""))
     await runs.run()
     assert runs.told("node.c", "y") == [
@@ -409,12 +411,12 @@ async def test_in_a_fork_from_the_middle_of_a_loop_kept_rounds_and_items_lead_in
     at = next(e.seq for e in runs.events() if (e.type, e.path) == ("step_completed", (1,)))
     definition = runs.state.definitions[runs.x().plan]
     inputs, results = encoded({"all": [1, 2, 3], "n": 100}), {"b[1]": encoded(7)}
-    job = MakeFork(
+    job = PrepareForkJob(
         "x", definition.payload, encode(definition.plan), inputs, at, results=results, has_inputs=True
     )
-    made = job.answer(runs.reading)
+    made = job.execute(runs.reading)
     record = encode_execution(replace(decode_execution(made.record), id="y"))
-    inherited = msgspec.msgpack.decode(made.inherited, type=Inherited)
+    inherited = msgspec.msgpack.decode(made.inherited, type=InheritedValues)
     runs.do(ForkAt("y", record, "", TENANT, "ann", "", at=at, given=("b[1]",), inherited=inherited))
     await runs.run()
     assert runs.told("node.each.results", "y")[1:] == [
@@ -486,7 +488,7 @@ async def test_where_a_mask_may_have_chosen_another_branch_all_that_the_step_nam
         runs.reading.masked.add("[payment]")
         return codec.decode(stored.replace(encoded("4242"), encoded("[payment]")))
 
-    monkeypatch.setattr(runs.reading, "opened", masking)
+    monkeypatch.setattr(runs.reading, "decrypt", masking)
     first, *below = runs.told("node.c")
     assert first == transcribed()
     assert below == [
@@ -500,9 +502,9 @@ async def test_a_wrong_question_is_refused_as_by_evaluate():
     runs = Runs()
     await runs.through(flow(value("a")))
     for job, error in (
-        (FindOrigin("x", "node.a +"), ExpressionInvalid),
-        (FindOrigin("x", "node.a", at=1), ExpressionInvalid),
-        (FindOrigin("x", "node.a", at=99), NoSuchEvent),
+        (LineageJob("x", "node.a +"), ExpressionInvalid),
+        (LineageJob("x", "node.a", at=1), ExpressionInvalid),
+        (LineageJob("x", "node.a", at=99), NoSuchEvent),
     ):
         with pytest.raises(error):
             runs.reading.ask(job)

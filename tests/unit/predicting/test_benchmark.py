@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.optimizing import cases_left, public_data, task_times
 from benchmarks.optimizing.__main__ import main
-from node.predicting.steps import Attempt
+from node.coordinator.prediction.step_stats import AttemptSample
 from tests.transcripts import transcribed
 
 
@@ -58,7 +58,7 @@ def test_it_fails_where_a_baseline_is_better(tmp_path, capsys):
 
 
 def test_an_execution_is_not_predicted_from_itself():
-    executions = [[Attempt("map", "task", 10**run, 10.0**run)] * 30 for run in range(5)]
+    executions = [[AttemptSample("map", "task", 10**run, 10.0**run)] * 30 for run in range(5)]
     assert task_times.errors_by_workflow({"each": executions})["each"].ours > 0.9
 
 
@@ -71,7 +71,7 @@ def test_the_older_wfformat_is_read_too(tmp_path):
     files = [{"link": "input", "size": 7}, {"link": "output", "size": 9}]
     task = {"name": "mAdd_ID01", "runtime": 2.5, "files": files, "command": {"program": "echo a; echo b"}}
     (tmp_path / "montage-1.json").write_text(json.dumps({"workflow": {"jobs": [task]}}))
-    assert public_data.wfformat_workflows(tmp_path) == {"montage": [[Attempt("mAdd", "task", 7, 2.5)]]}
+    assert public_data.wfformat_workflows(tmp_path) == {"montage": [[AttemptSample("mAdd", "task", 7, 2.5)]]}
 
 
 @pytest.mark.parametrize(

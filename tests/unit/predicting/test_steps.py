@@ -6,13 +6,20 @@ import random
 import msgspec
 import pytest
 
-from node.predicting.quantiles import quantiles
-from node.predicting.shares import Z_90, wilson
-from node.predicting.steps import Attempt, Steps, attempts_max, groups_max, steps_of, times_of
+from node.coordinator.prediction.proportions import Z_90, wilson
+from node.coordinator.prediction.quantiles import quantiles
+from node.coordinator.prediction.step_stats import (
+    AttemptSample,
+    StepStatistics,
+    attempts_max,
+    compute_step_statistics,
+    groups_max,
+    times_of,
+)
 
 
 def some(count, took_s, step="quote", bytes_in=100, failed=False):
-    return [Attempt(step, "http", bytes_in, took_s, failed)] * count
+    return [AttemptSample(step, "http", bytes_in, took_s, failed)] * count
 
 
 def test_the_next_value_is_within_the_range_of_twenty_as_often_as_is_said():
@@ -29,7 +36,7 @@ def test_a_value_counts_by_its_weight():
 
 
 def test_times_are_those_of_the_size_then_of_the_step_then_of_the_type():
-    steps = steps_of(
+    steps = compute_step_statistics(
         some(20, 1.0) + some(30, 9.0, bytes_in=9000) + some(19, 9.5, bytes_in=10**6) + some(19, 0.1, "rare")
     )
     told = [
@@ -55,7 +62,7 @@ def test_times_are_those_of_the_size_then_of_the_step_then_of_the_type():
 
 
 def test_attempts_of_other_workflows_tell_of_their_type_alone():
-    steps = steps_of(some(20, 2.0, step=""))
+    steps = compute_step_statistics(some(20, 2.0, step=""))
     assert (steps.by_step, steps.by_size, steps.times("any", "http").basis) == ({}, {}, "type")
 
 
@@ -74,7 +81,7 @@ def test_longer_than_99_of_100_is_not_said_of_fewer_or_of_an_equal_time():
 
 
 def test_failed_attempts_count_as_failures_and_not_as_times():
-    steps = steps_of((some(9, 0.2) + some(1, 30.0, failed=True)) * 10)
+    steps = compute_step_statistics((some(9, 0.2) + some(1, 30.0, failed=True)) * 10)
     failure = steps.failure("quote")
     assert steps.times("quote").quantile_s(1.0) == 0.2
     assert failure.share == pytest.approx(0.1, abs=0.01)
@@ -82,15 +89,15 @@ def test_failed_attempts_count_as_failures_and_not_as_times():
 
 
 def test_a_step_that_always_fails_has_a_probability_and_no_times():
-    steps = steps_of(some(20, 1.0, failed=True))
+    steps = compute_step_statistics(some(20, 1.0, failed=True))
     assert (steps.times("quote", "http"), steps.failure("quote").high) == (None, 1.0)
 
 
 def test_the_interval_of_a_failure_has_the_true_probability_in_nine_of_ten_cases():
     chance, held = random.Random(2), 0
     for _ in range(300):
-        attempts = [Attempt("quote", "", None, 1.0, chance.random() < 0.1) for _ in range(400)]
-        failure = steps_of(attempts).failure("quote")
+        attempts = [AttemptSample("quote", "", None, 1.0, chance.random() < 0.1) for _ in range(400)]
+        failure = compute_step_statistics(attempts).failure("quote")
         held += failure.low <= 0.1 <= failure.high
     assert 0.86 < held / 300 < 0.94
 
@@ -101,11 +108,16 @@ def test_an_interval_of_less_confidence_is_narrower_and_one_of_nothing_is_everyt
 
 
 def test_times_that_cannot_be_are_left_out():
-    assert steps_of(some(19, 1.0) + some(5, math.nan) + some(5, -1.0) + some(5, math.inf)) == Steps()
+    assert (
+        compute_step_statistics(some(19, 1.0) + some(5, math.nan) + some(5, -1.0) + some(5, math.inf))
+        == StepStatistics()
+    )
 
 
 def test_what_is_known_is_bounded_and_can_be_sent():
-    steps = steps_of(attempt for step in range(300) for attempt in some(20, 1.0, f"step{step}"))
+    steps = compute_step_statistics(
+        attempt for step in range(300) for attempt in some(20, 1.0, f"step{step}")
+    )
     assert len(steps.by_step) == 300
     assert len(steps.by_type) + len(steps.by_step) + len(steps.by_size) == groups_max
-    assert msgspec.msgpack.decode(msgspec.msgpack.encode(steps), type=Steps) == steps
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(steps), type=StepStatistics) == steps

@@ -5,15 +5,15 @@ import random
 from collections.abc import Callable
 from typing import NamedTuple
 
-from node.predicting.left import Open, time_left
-from node.predicting.runs import Run, Visit, runs_of
+from node.coordinator.prediction.remaining_time import OpenStep, time_left
+from node.coordinator.prediction.run_sample import FinishedRun, TimedStepVisit, sample_runs
 
 DAY_S = 86_400.0
 AT_ONCE = 4
 
 
 class Made(NamedTuple):
-    run: Run
+    run: FinishedRun
     item_ends: tuple[float, ...] = ()
 
 
@@ -25,12 +25,12 @@ def in_turn(*steps, at=0.0):
     """Of pairs of a name and its seconds."""
     visits = []
     for name, took_s in steps:
-        visits.append(Visit(name, at, at := at + took_s))
+        visits.append(TimedStepVisit(name, at, at := at + took_s))
     return visits
 
 
 def ended(visits, item_ends=()):
-    return Made(Run(max(visit.ended_s for visit in visits), visits), item_ends)
+    return Made(FinishedRun(max(visit.ended_s for visit in visits), visits), item_ends)
 
 
 def chain(chance):
@@ -62,18 +62,21 @@ def rework(chance):
 
 
 def fan(chance):
-    visits = [Visit(f"quote{at}", 0.0, about(chance, 3, 0.7)) for at in range(6)]
+    visits = [TimedStepVisit(f"quote{at}", 0.0, about(chance, 3, 0.7)) for at in range(6)]
     return ended(visits + in_turn(("choose", about(chance, 1)), at=max(visit.ended_s for visit in visits)))
 
 
 def uneven_sides(chance):
-    visits = [*in_turn(("a1", about(chance, 3)), ("a2", about(chance, 3))), Visit("b", 0.0, about(chance, 6))]
+    visits = [
+        *in_turn(("a1", about(chance, 3)), ("a2", about(chance, 3))),
+        TimedStepVisit("b", 0.0, about(chance, 6)),
+    ]
     return ended(visits + in_turn(("join", about(chance, 1)), at=max(visit.ended_s for visit in visits)))
 
 
 def sized(chance):
     size = int(2 ** chance.uniform(10, 16))
-    visit = Visit("convert", 0.0, about(chance, size / 1000, 0.2), size)
+    visit = TimedStepVisit("convert", 0.0, about(chance, size / 1000, 0.2), size)
     return ended([visit, *in_turn(("upload", about(chance, size / 4000, 0.2)), at=visit.ended_s)])
 
 
@@ -84,7 +87,7 @@ def loop(chance):
         ends.append(free[0] + about(chance, pace_s))
         heapq.heapreplace(free, ends[-1])
     ends.sort()
-    visit = Visit("each", 0.0, ends[-1], items, ends[items // 2])
+    visit = TimedStepVisit("each", 0.0, ends[-1], items, ends[items // 2])
     return ended([visit, *in_turn(("sum", about(chance, 0.5)), at=visit.ended_s)], tuple(ends))
 
 
@@ -94,7 +97,7 @@ WORLDS = (chain, heavy_tail, branches, rare_person, rework, fan, uneven_sides, s
 def left_at(runs, made, at_s):
     visits, items = made.run.visits, sum(end <= at_s for end in made.item_ends)
     under_way = [
-        Open(visit.step, at_s - visit.began_s, visit.size, items if visit.half_s else None, AT_ONCE)
+        OpenStep(visit.step, at_s - visit.began_s, visit.size, items if visit.half_s else None, AT_ONCE)
         for visit in visits
         if visit.began_s <= at_s < visit.ended_s
     ]
@@ -104,7 +107,7 @@ def left_at(runs, made, at_s):
 def looked_at(world: Callable, seed, history, looks):
     """For each look what was told, and what was left. A long execution is met more often than a short one."""
     chance = random.Random(seed)
-    runs = runs_of(world(chance).run for _ in range(history))
+    runs = sample_runs(world(chance).run for _ in range(history))
     later = [world(chance) for _ in range(looks * 5)]
     for made in chance.choices(later, [each.run.duration_s for each in later], k=looks):
         at_s = chance.uniform(0, made.run.duration_s)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from node.process.advice import Standing, advise, after_refusal
+from node.process.advice import NotReadyState, advise, commands_after_join_refusal
 from node.process.start_command import StartCommand
 from node.sites import MAY_BE_CUT_OFF
 from tests.transcripts import transcribed
@@ -23,7 +23,7 @@ COMMAND = StartCommand(
 )
 
 
-def standing(**changes: Any) -> Standing:
+def standing(**changes: Any) -> NotReadyState:
     known: dict[str, Any] = {
         "node_id": "n2",
         "data_dir": Path("/var/my data"),
@@ -31,7 +31,7 @@ def standing(**changes: Any) -> Standing:
         "reason": "no leader is known here",
         "places": ["a:7411", "b:7411"],
     }
-    return Standing(**{**known, **changes})
+    return NotReadyState(**{**known, **changes})
 
 
 def test_a_removed_node_ends_and_says_how_its_machine_comes_in_again() -> None:
@@ -62,7 +62,7 @@ def test_a_removed_node_is_sent_to_a_member_that_answers() -> None:
 
 def test_a_node_that_found_its_own_cluster_goes_on_though_another_one_has_an_address_of_earlier() -> None:
     advice = advise(standing(foreign=["10.0.0.1:7411"], silent={"v0": "b:7411", "v1": "c:7411"}, voters=3))
-    assert (advice.about, advice.is_final) == ("voters", False)
+    assert (advice.topic, advice.is_final) == ("voters", False)
 
 
 @pytest.mark.parametrize("is_spread", [False, True])
@@ -91,7 +91,7 @@ def test_a_command_that_asks_this_node_finds_it(api: str, option: str) -> None:
 def test_missing_voters_are_named_when_they_are_what_is_missing(silent: int, voters: int, about: str) -> None:
     gone = {f"v{number}": f"host{number}:7411" for number in range(silent)}
     advice = advise(standing(silent=gone, voters=voters))
-    assert (advice.about, advice.is_final) == (about, False)
+    assert (advice.topic, advice.is_final) == (about, False)
     if about == "voters":
         assert "v0 at host0:7411" in advice.text
         assert advice.commands == ("thaiyyal-node recover --single --data-dir '/var/my data'",)
@@ -108,12 +108,14 @@ def test_missing_voters_are_named_when_they_are_what_is_missing(silent: int, vot
     ],
 )
 def test_a_refused_join_ends_with_the_line_to_paste(reason: str, place: str, last: str) -> None:
-    commands = after_refusal(reason, place=place, data_dir=Path("/var/my data"), command=COMMAND)
+    commands = commands_after_join_refusal(
+        reason, place=place, data_dir=Path("/var/my data"), command=COMMAND
+    )
     assert commands[-1] == f"thaiyyal-node {last}"
     assert ("mv" in [shlex.split(command)[0] for command in commands]) == (reason == "member_removed")
 
 
 def test_a_program_that_is_called_by_its_path_stays_so() -> None:
     command = StartCommand("./thaiyyal node.pyz", (("--token-file", ("f",)),))
-    assert command.again(token="TOKEN") == "'./thaiyyal node.pyz' start --token TOKEN"
-    assert command.other("members") == "'./thaiyyal node.pyz' members"
+    assert command.with_options(token="TOKEN") == "'./thaiyyal node.pyz' start --token TOKEN"
+    assert command.subcommand("members") == "'./thaiyyal node.pyz' members"

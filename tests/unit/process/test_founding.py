@@ -10,20 +10,20 @@ from typing import Any
 import pytest
 
 from node.identity.authority import fingerprint
-from node.identity.identity import found_cluster, load_identity
+from node.identity.identity import bootstrap_cluster, load_identity
 from node.identity.join_tokens import JoinToken
-from node.process.failures import Cure, cure_for
-from node.process.founding import (
+from node.process.bootstrap import (
     CannotJoin,
     CannotListen,
-    CertificateEnded,
     LogLost,
+    NodeCertificateExpired,
     check_ports,
-    establish,
+    establish_identity,
     free_port,
-    log_has_begun,
-    revived,
+    record_log_started,
+    renew_if_expired,
 )
+from node.process.failures import FailureRemedy, remedy_for
 from node.process.settings import NodeSettings
 from tests.transcripts import transcribed
 
@@ -44,7 +44,9 @@ def test_the_port_that_is_taken_is_named(tmp_path: Path, taken: str) -> None:
         with pytest.raises(CannotListen) as refused:
             check_ports(settings)
     assert ("--api" if taken == "api" else "--cluster") in str(refused.value)
-    assert cure_for(refused.value) is (Cure.SETTINGS if taken == "both the same" else Cure.RESTART)
+    assert remedy_for(refused.value) is (
+        FailureRemedy.SETTINGS if taken == "both the same" else FailureRemedy.RESTART
+    )
     assert str(port if taken != "both the same" else free) in str(refused.value)
 
 
@@ -86,52 +88,52 @@ async def test_a_voter_whose_log_is_gone_does_not_start_under_its_old_name(tmp_p
     segment = tmp_path / "raft" / "journal" / "00000001-00000000000000000001.seg"
     segment.parent.mkdir(parents=True)
     segment.touch()
-    identity = await establish(settings, address="127.0.0.1:1")
-    log_has_begun(tmp_path)
-    assert await establish(settings, address="127.0.0.1:1") == identity
+    identity = await establish_identity(settings, address="127.0.0.1:1")
+    record_log_started(tmp_path)
+    assert await establish_identity(settings, address="127.0.0.1:1") == identity
     segment.unlink()
     with pytest.raises(LogLost, check=transcribed(identity.node_id)):
-        await establish(settings, address="127.0.0.1:1")
-    assert await establish(worker, address="127.0.0.1:1") == identity  # it has no vote to give
+        await establish_identity(settings, address="127.0.0.1:1")
+    assert await establish_identity(worker, address="127.0.0.1:1") == identity  # it has no vote to give
 
 
 async def test_a_node_that_was_killed_before_its_log_began_starts_again(tmp_path: Path) -> None:
     settings = NodeSettings.from_options(data_dir=tmp_path, slots=1, cluster_port=1)
-    identity = await establish(settings, address="127.0.0.1:1")
-    assert await establish(settings, address="127.0.0.1:1") == identity
+    identity = await establish_identity(settings, address="127.0.0.1:1")
+    assert await establish_identity(settings, address="127.0.0.1:1") == identity
 
 
 async def test_a_worker_names_a_node_to_join_at_its_first_start_only(tmp_path: Path) -> None:
     member, empty = tmp_path / "member", tmp_path / "empty"
-    identity = found_cluster(member, node_id="aaaaaaaaaaaaaaaa")
+    identity = bootstrap_cluster(member, node_id="aaaaaaaaaaaaaaaa")
     known = NodeSettings.from_options(data_dir=member, slots=1, cluster_port=1, role="worker")
-    assert await establish(known, address="127.0.0.1:1") == identity
+    assert await establish_identity(known, address="127.0.0.1:1") == identity
     new = NodeSettings.from_options(data_dir=empty, slots=1, cluster_port=1, role="worker")
     with pytest.raises(CannotJoin, match="--join"):
-        await establish(new, address="127.0.0.1:1")
+        await establish_identity(new, address="127.0.0.1:1")
 
 
 async def test_a_member_that_is_to_join_another_cluster_says_that_it_stays(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    identity = found_cluster(tmp_path, node_id="aaaaaaaaaaaaaaaa")
+    identity = bootstrap_cluster(tmp_path, node_id="aaaaaaaaaaaaaaaa")
     for ca, warned in ((fingerprint(identity.ca_cert), []), (bytes(32), ["cluster.token_of_another"])):
         settings = NodeSettings.from_options(
             data_dir=tmp_path, slots=1, cluster_port=1, join=("h:1",), token=JoinToken(ca, bytes(16)).text
         )
-        assert await establish(settings, address="127.0.0.1:1") == identity
+        assert await establish_identity(settings, address="127.0.0.1:1") == identity
         warnings = [record for record in caplog.records if record.levelname == "WARNING"]
         assert [vars(record)["event"] for record in warnings] == warned
 
 
 def test_a_cluster_that_was_off_for_longer_than_its_certificates_comes_back_by_itself(tmp_path: Path) -> None:
-    founded = found_cluster(tmp_path, node_id="n1", days=30)
+    founded = bootstrap_cluster(tmp_path, node_id="n1", days=30)
     year = datetime.now(UTC) + timedelta(days=365)
-    assert revived(tmp_path, founded, 30, now=datetime.now(UTC)) == founded
-    again = revived(tmp_path, founded, 30, now=year)
+    assert renew_if_expired(tmp_path, founded, 30, now=datetime.now(UTC)) == founded
+    again = renew_if_expired(tmp_path, founded, 30, now=year)
     assert load_identity(tmp_path) == again
     assert again.node_id == "n1"
     assert again.expires_at() == (year + timedelta(days=30)).replace(microsecond=0)
     (tmp_path / "security" / "ca.key").unlink()  # as on a worker
-    with pytest.raises(CertificateEnded, check=transcribed("n1")):
-        revived(tmp_path, again, 30, now=year + timedelta(days=31))
+    with pytest.raises(NodeCertificateExpired, check=transcribed("n1")):
+        renew_if_expired(tmp_path, again, 30, now=year + timedelta(days=31))

@@ -6,7 +6,7 @@ import asyncio
 import subprocess
 import sys
 
-from node.process.memory import give_back_memory
+from node.process.memory import trim_heap_when_idle
 from tests.unit.coordinator.dispatch_rig import virtual
 
 FRAGMENTS = """
@@ -32,7 +32,7 @@ async def test_once_after_a_load():
     loop, trims = asyncio.get_running_loop(), []
     began = loop.time()
     task = asyncio.create_task(
-        give_back_memory(lambda: min(loop.time() - began, 60.0), lambda: trims.append(loop.time() - began))
+        trim_heap_when_idle(lambda: min(loop.time() - began, 60.0), lambda: trims.append(loop.time() - began))
     )
     await asyncio.sleep(600)
     task.cancel()

@@ -8,7 +8,7 @@ import logging
 import pytest
 
 from node.process.failures import PeerFailed
-from node.process.parts import Parts
+from node.process.lifecycle import NodeLifecycle
 from tests.transcripts import transcribed
 
 
@@ -21,7 +21,7 @@ async def _fails() -> None:
 
 
 async def test_a_part_that_ends_ends_the_node_by_its_name() -> None:
-    parts = Parts()
+    parts = NodeLifecycle()
     parts.run("gossip", _goes_on())
     assert not parts.has_ended
     parts.run("control", _fails())
@@ -44,7 +44,7 @@ async def test_work_ends_before_what_it_needs_is_closed_whatever_fails_there() -
         heard.append("what came last is closed")
         raise OSError("it does not close")
 
-    parts = Parts()
+    parts = NodeLifecycle()
     parts.callback(heard.append, "what came first is closed")
     parts.run("work", works())
     parts.callback(fails)
@@ -55,7 +55,7 @@ async def test_work_ends_before_what_it_needs_is_closed_whatever_fails_there() -
 
 
 async def test_who_has_left_the_cluster_ends_without_an_error() -> None:
-    parts = Parts()
+    parts = NodeLifecycle()
     parts.run("gossip", _goes_on())
     parts.left.set()
     await parts.wait_failed()
@@ -66,7 +66,7 @@ async def test_a_connection_that_was_closed_already_is_no_error_and_a_callback_t
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.INFO)
-    loop, parts = asyncio.get_running_loop(), Parts()
+    loop, parts = asyncio.get_running_loop(), NodeLifecycle()
     closed = RuntimeError("unable to perform operation on <TCPTransport closed=True>; the handler is closed")
     parts.on_loop_exception(
         loop, {"message": "Fatal error on SSL protocol", "exception": closed, "protocol": 1}

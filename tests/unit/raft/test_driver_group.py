@@ -25,7 +25,7 @@ from raft.errors import (
     Unavailable,
 )
 from raft.journal import FileJournal, JournalSettings
-from raft.messages import Heartbeat, decode_known
+from raft.messages import Heartbeat, decode_known_messages
 from raft.snapshots import FileSnapshotStore
 from tests.property.raft.simulated_disk import SimulatedDisk
 from tests.transcripts import transcribed
@@ -136,7 +136,7 @@ async def test_a_read_barrier_that_begins_with_a_heartbeat_travels_in_its_frame(
 
     def record(sender: str, to: str, frame: bytes) -> None:
         if sender == leader.node_id:
-            frames.append([type(message) for message in decode_known(frame)[0]])
+            frames.append([type(message) for message in decode_known_messages(frame)[0]])
         carry(sender, to, frame)
 
     monkeypatch.setattr(group.network, "carry", record)

@@ -134,8 +134,8 @@ async def test_the_log_of_a_node_that_is_often_restarted_is_compacted_too(
         for _ in range(4):
             await raft.propose(b"x" * 1000)
         await raft.read_barrier()
-        if raft._snapshotting.background is not None:
-            await asyncio.wait({raft._snapshotting.background})
+        if raft._snapshot_manager.background is not None:
+            await asyncio.wait({raft._snapshot_manager.background})
         snapshot_index = raft.status().snapshot_index
         await raft.close()
     assert snapshot_index > 0

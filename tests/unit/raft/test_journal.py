@@ -266,7 +266,7 @@ def test_a_closed_journal_refuses_everything(tmp_path: Path) -> None:
     for act in acts:
         with pytest.raises(StorageFailed, check=transcribed()):
             act()
-    assert not journal.has_room(1)
+    assert not journal.has_space(1)
 
 
 def test_settings_may_change_between_two_starts(tmp_path: Path) -> None:

@@ -40,7 +40,7 @@ def opened(disk: SimulatedDisk, clock: Clock | None = None) -> FileJournal:
 def fill(journal: FileJournal) -> int:
     """Append as long as there is room; returns the last index."""
     index = journal.last_index
-    while journal.has_room(500):
+    while journal.has_space(500):
         index += 1
         journal.append([entry(index)])
         journal.sync()
@@ -53,7 +53,7 @@ def test_a_full_disk_refuses_entries_before_anything_is_torn_and_keeps_a_reserve
     last = fill(journal)
     assert last > 40
     assert journal.stats().space_short
-    assert journal.has_room(0, use_reserve=True)
+    assert journal.has_space(0, use_reserve=True)
     for term in range(1, 40):
         journal.set_term_vote(term, "n1")
         journal.sync()
@@ -63,7 +63,7 @@ def test_a_full_disk_refuses_entries_before_anything_is_torn_and_keeps_a_reserve
     disk.kill()
     journal = opened(disk)
     assert (journal.term, journal.voted_for, journal.last_index) == (39, "n1", last + 1)
-    assert not journal.has_room(500)
+    assert not journal.has_space(500)
 
 
 def test_when_even_the_reserve_is_used_up_an_append_is_refused_as_a_whole() -> None:
@@ -83,11 +83,11 @@ def test_space_that_comes_back_is_noticed_but_the_disk_is_not_asked_all_the_time
     journal = opened(disk, clock)
     fill(journal)
     disk.capacity = 1 << 30
-    assert not journal.has_room(500)
+    assert not journal.has_space(500)
     clock.now += 0.49
-    assert not journal.has_room(500)
+    assert not journal.has_space(500)
     clock.now += 0.02
-    assert journal.has_room(500)
+    assert journal.has_space(500)
     assert not journal.stats().space_short
 
 
@@ -96,7 +96,7 @@ def test_compaction_makes_room_on_a_full_disk() -> None:
     journal = opened(disk)
     last = fill(journal)
     journal.compact(last)
-    assert journal.has_room(500)
+    assert journal.has_space(500)
     assert fill(journal) > last + 20
 
 
@@ -141,7 +141,7 @@ def test_a_failed_write_or_sync_is_final_even_if_the_next_one_would_work(operati
     ):
         with pytest.raises(StorageFailed):
             act()
-    assert not journal.has_room(1, use_reserve=True)
+    assert not journal.has_space(1, use_reserve=True)
     assert len(disk.log) == calls, "the disk was asked again"
     journal.close()
     assert disk.open_descriptors() == 0
@@ -223,7 +223,7 @@ def test_a_slow_sync_does_not_hold_up_appends_and_covers_only_what_came_before(t
         journal.append([entry(index)])
         journal.set_term_vote(index, "")
         assert journal.entries(index, index, 0) == [entry(index)]
-    assert journal.has_room(100)
+    assert journal.has_space(100)
     files.slow = False
     files.let_go.release()
     sync.join(timeout=10)
@@ -266,8 +266,8 @@ def test_a_real_full_disk_is_met_survived_and_left_behind(small_file_system: Pat
     journal.close()
     journal = FileJournal.open(small_file_system / "j", settings=settings)
     assert (journal.last_index, journal.term, journal.voted_for) == (last, 3, "n2")
-    assert not journal.has_room(500)
+    assert not journal.has_space(500)
     ballast.unlink()
-    assert journal.has_room(500)
+    assert journal.has_space(500)
     assert fill(journal) > last
     journal.close()

@@ -87,12 +87,12 @@ def test_compaction_keeps_the_membership_that_was_in_force() -> None:
 def test_the_meeting_point_is_the_highest_entry_not_above_index_and_term() -> None:
     log = new_log(base=2, base_term=1)
     log.append(commands(3, 1, 4, 4, 6, 6))
-    assert log.highest_not_above(7, 9) == (7, 6)
-    assert log.highest_not_above(99, 5) == (5, 4)
-    assert log.highest_not_above(6, 6) == (6, 6)
-    assert log.highest_not_above(7, 3) == (3, 1)
-    assert log.highest_not_above(7, 0) == (2, 1)
-    assert log.highest_not_above(2, 9) == (2, 1)
+    assert log.find_possible_match(7, 9) == (7, 6)
+    assert log.find_possible_match(99, 5) == (5, 4)
+    assert log.find_possible_match(6, 6) == (6, 6)
+    assert log.find_possible_match(7, 3) == (3, 1)
+    assert log.find_possible_match(7, 0) == (2, 1)
+    assert log.find_possible_match(2, 9) == (2, 1)
 
 
 def test_a_slice_is_bounded_by_bytes_and_count_but_never_empty() -> None:

@@ -31,7 +31,7 @@ EVERY_KIND = [
 
 
 def test_every_kind_of_message_survives_a_frame() -> None:
-    assert m.decode_known(m.encode_frame(EVERY_KIND)) == (EVERY_KIND, 0)
+    assert m.decode_known_messages(m.encode_frame(EVERY_KIND)) == (EVERY_KIND, 0)
     assert {type(message) for message in EVERY_KIND} == set(m.Message.__args__)
 
 
@@ -49,25 +49,25 @@ def test_every_kind_of_message_survives_a_frame() -> None:
 )
 def test_what_is_not_a_frame_is_refused(frame: bytes) -> None:
     with pytest.raises(ValueError):
-        m.decode_known(frame)
+        m.decode_known_messages(frame)
 
 
 def test_a_newer_peers_extra_fields_are_ignored() -> None:
     raw = msgspec.msgpack.encode([[9, 2, 3, 0.5, "from the future"]])
-    assert m.decode_known(raw) == ([m.HeartbeatReply(2, 3, 0.5)], 0)
+    assert m.decode_known_messages(raw) == ([m.HeartbeatReply(2, 3, 0.5)], 0)
 
 
 def test_messages_of_unknown_kinds_are_skipped_and_the_others_are_read() -> None:
     raw = msgspec.msgpack.encode([[9, 2, 3], [99, {"from": "the future"}], [12, 5, "and more"]])
-    assert m.decode_known(raw) == ([m.HeartbeatReply(2, 3), m.TimeoutNow(5)], 1)
+    assert m.decode_known_messages(raw) == ([m.HeartbeatReply(2, 3), m.TimeoutNow(5)], 1)
     for garbage in (b"", b"\x90\x90", msgspec.msgpack.encode([[9, "two", 3]]), msgspec.msgpack.encode([7])):
         with pytest.raises(ValueError):
-            m.decode_known(garbage)
+            m.decode_known_messages(garbage)
 
 
 def test_a_message_of_the_wrong_shape_is_refused() -> None:
     with pytest.raises(ValueError):
-        m.decode_known(msgspec.msgpack.encode([[9, "two", 3]]))
+        m.decode_known_messages(msgspec.msgpack.encode([[9, "two", 3]]))
 
 
 def test_commands_survive_their_entry() -> None:

@@ -12,7 +12,7 @@ from raft.errors import SettingsInvalid
 from raft.files import DataDirectoryLocked
 from raft.journal import FileJournal
 from raft.log import encode_config
-from raft.offline import LogUnsuitable, OfflineLog, begin_from_state, mark_complete, mark_incomplete
+from raft.offline import LogUnsuitable, OfflineLog, bootstrap_from_snapshot, mark_complete, mark_incomplete
 from raft.storage_api import KIND_CONFIG, Config, Entry
 from tests.transcripts import transcribed
 from tests.unit.raft.test_driver_group import Group, Machine
@@ -39,7 +39,7 @@ async def test_one_voter_of_three_becomes_a_group_of_its_own_with_all_it_knows(t
     await stopped_group(tmp_path, 5)
     with OfflineLog(tmp_path / "b") as log:
         before = log.status()
-        after = log.become_single([b"added"])
+        after = log.force_single_member([b"added"])
         assert (after.config, after.term) == (Config({"b": ""}, {}), before.term + 1)
         assert (after.last_index, after.last_term) == (before.last_index + 2, before.term + 1)
     group = Group(tmp_path)
@@ -66,7 +66,7 @@ async def test_entries_without_a_majority_are_kept(tmp_path: Path) -> None:
     await asyncio.gather(proposed, return_exceptions=True)
     name = leader.node_id
     with OfflineLog(tmp_path / name) as log:
-        log.become_single()
+        log.force_single_member()
     group = Group(tmp_path)
     await group.start(name, "abc")
     await leads(group, name, 2)
@@ -93,7 +93,7 @@ async def test_a_member_that_runs_is_left_alone(tmp_path: Path) -> None:
         OfflineLog(tmp_path / "a") as log,
         pytest.raises(LogUnsuitable, check=transcribed()),
     ):
-        log.become_single()
+        log.force_single_member()
 
 
 def add_config(directory: Path, config: Config) -> None:
@@ -110,7 +110,7 @@ async def test_a_learner_is_refused(tmp_path: Path) -> None:
     with OfflineLog(tmp_path / "a") as log:
         before = log.status()
         with pytest.raises(LogUnsuitable, check=transcribed()):
-            log.become_single([b"x"])
+            log.force_single_member([b"x"])
         assert log.status() == before
 
 
@@ -119,7 +119,7 @@ async def test_a_node_that_waits_to_be_added_is_refused(tmp_path: Path) -> None:
     await group.start("a", [])
     await group.rafts["a"].close()
     with OfflineLog(tmp_path / "a") as log, pytest.raises(LogUnsuitable, check=transcribed()):
-        log.become_single()
+        log.force_single_member()
 
 
 def test_a_directory_without_a_log_is_refused_and_stays_as_it_is(tmp_path: Path) -> None:
@@ -137,7 +137,7 @@ async def test_a_kill_at_any_byte_of_the_change_leaves_the_old_group_or_the_new_
         before = file.read(1 << 16)
     with OfflineLog(tmp_path / "a") as log:
         old = log.status()
-        new = log.become_single([b"added"])
+        new = log.force_single_member([b"added"])
     with path.open("rb") as file:
         after = file.read(1 << 16)
     start = next(at for at in range(len(before)) if before[at] != after[at])
@@ -153,14 +153,14 @@ async def test_a_kill_at_any_byte_of_the_change_leaves_the_old_group_or_the_new_
             assert (status.config == new.config) == (status.last_index == new.last_index)
             seen.add(len(status.config.voters))
             if len(status.config.voters) > 1:
-                assert log.become_single([b"added"]).config == new.config, "repeating it is right"
+                assert log.force_single_member([b"added"]).config == new.config, "repeating it is right"
     assert 3 in seen
 
 
 async def test_a_group_that_begins_from_a_state_serves_it_and_whoever_joins_gets_it(tmp_path: Path) -> None:
     chunks = [msgspec.msgpack.encode([b"x", b"y"])]
     mark_incomplete(tmp_path / "a", "half made")
-    name = begin_from_state(tmp_path / "a", index=70, term=9, chunks=chunks, commands=[b"z"])
+    name = bootstrap_from_snapshot(tmp_path / "a", index=70, term=9, chunks=chunks, commands=[b"z"])
     with pytest.raises(SettingsInvalid, match="half made"):
         OfflineLog(tmp_path / "a")
     mark_complete(tmp_path / "a")
@@ -179,6 +179,6 @@ async def test_a_group_that_begins_from_a_state_serves_it_and_whoever_joins_gets
 
 
 def test_a_log_is_not_begun_where_there_is_one(tmp_path: Path) -> None:
-    begin_from_state(tmp_path, index=7, term=1, chunks=[])
+    bootstrap_from_snapshot(tmp_path, index=7, term=1, chunks=[])
     with pytest.raises(LogUnsuitable, check=transcribed()):
-        begin_from_state(tmp_path, index=9, term=1, chunks=[])
+        bootstrap_from_snapshot(tmp_path, index=9, term=1, chunks=[])

@@ -58,8 +58,8 @@ def test_the_newest_three_are_kept() -> None:
     disk = SimulatedDisk()
     store = opened(disk)
     metas = [store.write(index, 1, CONFIG, CHUNKS) for index in (10, 20, 30, 40, 50)]
-    assert store.kept() == metas[2:]
-    assert opened(disk).kept() == metas[2:]
+    assert store.retained() == metas[2:]
+    assert opened(disk).retained() == metas[2:]
     assert len(disk.names()) == 3
     with pytest.raises(SnapshotDamaged, check=transcribed()):
         list(store.chunks(metas[0]))
@@ -72,7 +72,7 @@ def test_writing_the_same_index_again_replaces_it() -> None:
     store = opened(disk)
     store.write(10, 1, CONFIG, [b"old"])
     meta = store.write(10, 1, CONFIG, [b"new"])
-    assert store.kept() == [meta]
+    assert store.retained() == [meta]
     assert list(store.chunks(meta)) == [b"new"]
 
 
@@ -87,7 +87,7 @@ def test_when_the_newest_is_damaged_the_one_before_counts_and_the_log_says_so(
     with caplog.at_level(logging.WARNING):
         store = opened(disk)
     assert store.latest() == older
-    assert store.kept() == [older]
+    assert store.retained() == [older]
     (record,) = caplog.records
     assert record.__dict__["event"] == "raft.snapshot_damaged"
     assert "checksum" in record.__dict__["reason"]
@@ -152,7 +152,7 @@ def test_an_error_of_the_source_leaves_nothing_behind() -> None:
         store.write(10, 1, CONFIG, chunks())
     assert disk.names() == [path_of(kept)]
     assert disk.open_descriptors() == 0
-    assert store.kept() == [kept]
+    assert store.retained() == [kept]
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ def test_a_failing_disk_leaves_the_kept_ones_alone(
     with pytest.raises(error):
         store.write(10, 1, CONFIG, CHUNKS)
     disk.fault = lambda _operation, _path: None
-    assert store.kept() == [kept]
+    assert store.retained() == [kept]
     assert disk.names() == [path_of(kept)]
     assert disk.open_descriptors() == 0
     assert store.write(10, 1, CONFIG, CHUNKS) == store.latest()
@@ -351,7 +351,7 @@ def test_chunks_and_member_lists_that_are_too_large_are_refused(monkeypatch: pyt
         store.write(2, 1, CONFIG, [b"x" * 11])
     with pytest.raises(ValueError, check=transcribed()):
         store.write(2, 1, Config(voters={"n": "x" * (1 << 20)}), [])
-    assert [meta.index for meta in store.kept()] == [1]
+    assert [meta.index for meta in store.retained()] == [1]
 
 
 def test_at_least_one_snapshot_must_be_kept() -> None:

@@ -3,12 +3,17 @@
 import json
 from datetime import UTC, datetime
 
-from node.replaying.questions import Links, compared, lent, question_of
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import RunState
-from workflow.steps.registry import LEVEL1
-from workflow.values import from_json
+from node.features.debugging.replay.requests import (
+    ReplaySignedLinks,
+    build_step_request,
+    compare_requests,
+    replay_services,
+)
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.steps.base import RunState
+from node.language.steps.registry import LEVEL1
+from node.language.values import from_json
 
 NOW = datetime(2026, 5, 1, 12, tzinfo=UTC)
 
@@ -22,11 +27,11 @@ def plan_of(kind, data, *, id="s", level=2, types=None, beside=(), **node):
 
 def question(kind, data, *inputs, key="key-1", **more):
     plan, step = plan_of(kind, data, **more)
-    services = lent(lambda: NOW, Links("e1").of(plan, step.index, ()))
-    return question_of(plan, step, [from_json(each) for each in inputs], RunState("e1", key), services)
+    services = replay_services(lambda: NOW, ReplaySignedLinks("e1").of(plan, step.index, ()))
+    return build_step_request(plan, step, [from_json(each) for each in inputs], RunState("e1", key), services)
 
 
 def told(old, new):
     """Whether the answer holds, and each difference."""
-    found = compared(old, new)
-    return found.answer_holds, [(field.place, field.was, field.would_be) for field in found.fields]
+    found = compare_requests(old, new)
+    return found.is_response_valid, [(field.place, field.was, field.would_be) for field in found.fields]

@@ -8,14 +8,20 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.replaying.fields import differences, field_chars_max, fields_counted_max, fields_max, is_same
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import Scope
-from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, StringPtr, from_json
+from node.features.debugging.replay.value_diff import (
+    diff_values,
+    field_chars_max,
+    fields_counted_max,
+    fields_max,
+    is_same,
+)
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionScope
+from node.language.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, StringPtr, from_json
 
 
 def told(was, would_be):
-    found = differences(from_json(was), from_json(would_be))
+    found = diff_values(from_json(was), from_json(would_be))
     return [(f.place, f.was, f.would_be, *([f.only] if f.only else [])) for f in found.fields]
 
 
@@ -46,7 +52,7 @@ def test_a_place_is_written_as_an_expression_goes_on():
 )
 def test_what_json_shows_alike_is_the_same(was, would_be):
     assert is_same(was, would_be)
-    assert not differences(would_be, was)
+    assert not diff_values(would_be, was)
 
 
 @pytest.mark.parametrize(
@@ -66,7 +72,7 @@ def test_what_json_shows_alike_is_the_same(was, would_be):
     ],
 )
 def test_the_least_difference_is_one_and_can_be_written_as_json(was, would_be):
-    [field] = differences(was, would_be).fields
+    [field] = diff_values(was, would_be).fields
     assert json.dumps(field.was, allow_nan=False) != json.dumps(field.would_be, allow_nan=False) or field.only
 
 
@@ -90,9 +96,9 @@ def test_elements_that_have_changed_in_their_places_are_compared_there():
 
 
 def test_many_differences_are_counted_and_then_no_more():
-    found = differences([0.0] * 100, [1.0] * 100)
+    found = diff_values([0.0] * 100, [1.0] * 100)
     assert (len(found.fields), found.more) == (fields_max, 100 - fields_max)
-    assert differences([0.0] * 50_000, [1.0] * 50_000).more == fields_counted_max
+    assert diff_values([0.0] * 50_000, [1.0] * 50_000).more == fields_counted_max
 
 
 def test_long_texts_are_shown_where_they_begin_to_differ():
@@ -101,7 +107,7 @@ def test_long_texts_are_shown_where_they_begin_to_differ():
 
 
 def test_big_files_are_told_apart_by_their_digests():
-    [field] = differences(Bytes(b"a" * 10**5 + b"x"), Bytes(b"a" * 10**5 + b"y")).fields
+    [field] = diff_values(Bytes(b"a" * 10**5 + b"x"), Bytes(b"a" * 10**5 + b"y")).fields
     assert field.was["size"] == field.would_be["size"] == 100_001
     assert field.was["sha256"] != field.would_be["sha256"]
 
@@ -112,7 +118,7 @@ def test_big_files_are_told_apart_by_their_digests():
     ids=["text", "arrays", "names", "numbers"],
 )
 def test_what_is_shown_of_a_value_is_bounded(big):
-    [field] = differences(None, big).fields
+    [field] = diff_values(None, big).fields
     assert len(json.dumps(field.would_be, ensure_ascii=False)) < 2 * field_chars_max
 
 
@@ -122,9 +128,9 @@ def test_values_of_any_depth_are_compared():
             leaf = {"a": [leaf, 1.0]}
         return leaf
 
-    [field] = differences(nested(1.0), nested(2.0)).fields
+    [field] = diff_values(nested(1.0), nested(2.0)).fields
     assert (field.was, field.would_be) == (1, 2)
-    assert differences(None, nested(1.0))
+    assert diff_values(None, nested(1.0))
 
 
 VALUES = st.recursive(
@@ -137,9 +143,9 @@ VALUES = st.recursive(
 @settings(max_examples=150)
 @given(VALUES, VALUES)
 def test_any_values_differ_if_their_json_does_and_each_place_gives_what_is_told(was, would_be):
-    found = differences(was, would_be)
+    found = diff_values(was, would_be)
     assert bool(found) == (json.dumps(was, sort_keys=True) != json.dumps(would_be, sort_keys=True))
     for field in found.fields:
         text = f"v.{field.place}" if field.place[:1].isalpha() else f"v{field.place}"
         if field.only != "was":
-            assert compile_expression(text).evaluate(Scope({"v": would_be})) == field.would_be
+            assert compile_expression(text).evaluate(ExpressionScope({"v": would_be})) == field.would_be

@@ -2,15 +2,15 @@
 
 import pytest
 
-from node.replaying.questions import asks
-from node.worker.user_steps import adapt
+from node.features.debugging.replay.requests import has_external_effect
+from node.language.packages.descriptions import StepTypeDescription
+from node.language.packages.steps import step_type_of
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.steps.registry import LEVEL1
+from node.language.v2.step_types import LEVEL2
+from node.worker.python_steps.user_steps import adapt
 from tests.unit.replaying.asking import plan_of, question, told
 from thaiyyal import step_types
-from workflow.level2.types import LEVEL2
-from workflow.node_labels import stand_in
-from workflow.packages.described import StepDescribed
-from workflow.packages.steps import step_type_of
-from workflow.steps.registry import LEVEL1
 
 SAME = (True, [])
 ASKING = {
@@ -37,10 +37,10 @@ LOOPS = {"for_each", "while_loop"}
     ],
 )
 def test_every_built_in_type_with_an_effect_has_a_question_whatever_its_id(level, kind):
-    assert asks(*plan_of(kind, ASKING[kind], level=level))
+    assert has_external_effect(*plan_of(kind, ASKING[kind], level=level))
     found = question(kind, ASKING[kind], 1, level=level)
     assert found.failure is None
-    assert found.asked or found.beside
+    assert found.content or found.options
     assert told(found, question(kind, ASKING[kind] | {"label": "Other"}, 1, level=level, id="other")) == SAME
 
 
@@ -137,7 +137,7 @@ def test_a_function_without_parameters_asks_the_same_whatever_leads_to_it(types)
 
 
 def test_with_a_context_or_without_its_code_a_function_may_see_everything(types):
-    for known in (types, {"anything": stand_in("anything", "write")}):
+    for known in (types, {"anything": placeholder_step_type("anything", "write")}):
         old = question("anything", {"mode": "a", "label": "A"}, 1, 2, types=known)
         new = question("anything", {"mode": "b", "label": "B"}, 1, 3, types=known)
         assert told(old, new) == (False, [("others[0]", 2, 3), ("args.mode", "a", "b")])
@@ -145,9 +145,9 @@ def test_with_a_context_or_without_its_code_a_function_may_see_everything(types)
 
 def test_a_policy_can_keep_a_function_from_running_and_lets_nothing_run(types):
     def asks_with(kind, data, effect):
-        return asks(*plan_of(kind, data, types=types, policy={"effect": effect}))
+        return has_external_effect(*plan_of(kind, data, types=types, policy={"effect": effect}))
 
-    assert not asks(*plan_of("double", {}, types=types))
+    assert not has_external_effect(*plan_of("double", {}, types=types))
     assert asks_with("double", {}, "write")
     assert asks_with("charge", {"amount": 1}, "pure")
     assert asks_with("http", ASKING["http"], "pure")
@@ -156,14 +156,14 @@ def test_a_policy_can_keep_a_function_from_running_and_lets_nothing_run(types):
 
 def test_another_version_of_a_package_is_told_and_its_answer_holds():
     schema = {"properties": {"sql": {"type": "string", "x-code": True}, "n": {}, "connection": {}}}
-    described = StepDescribed(effect="read", schema=schema, connection="postgres")
+    described = StepTypeDescription(effect="read", schema=schema, connection="postgres")
 
     def query(pin, **data):
         data = {"sql": "SELECT '{{1}}'", "n": "{{ input }}", "connection": "main", **data}
         return question("db.query", data, 1, types={"db.query": step_type_of(pin, "db.query", described)})
 
     old = query("db==1.0")
-    assert old.asked["args"] == {"sql": "SELECT '{{1}}'", "n": 1, "connection": "main"}
+    assert old.content["args"] == {"sql": "SELECT '{{1}}'", "n": 1, "connection": "main"}
     assert told(old, query("db==1.1")) == (True, [("package", "db==1.0", "db==1.1")])
     assert told(old, query("")) == SAME
     assert told(old, query("db==1.0", connection="test")) == (False, [("args.connection", "main", "test")])

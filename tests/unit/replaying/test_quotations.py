@@ -2,15 +2,15 @@
 
 import pytest
 
-from node.replaying.fields import differences
-from node.replaying.questions import compared
-from node.replaying.quotations import is_same_error
+from node.features.debugging.replay.quotations import is_same_error
+from node.features.debugging.replay.requests import compare_requests
+from node.features.debugging.replay.value_diff import diff_values
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.steps.base import RunState, Services, Step
+from node.language.v2.step_types import LEVEL2
+from node.language.v2.steps.control import error_value
+from node.language.values import to_json
 from tests.unit.replaying.asking import question
-from workflow.level2.control import error_value
-from workflow.level2.types import LEVEL2
-from workflow.node_labels import stand_in
-from workflow.steps.base import RunState, Services, Step
-from workflow.values import to_json
 
 
 def result(kind, data):
@@ -37,14 +37,14 @@ def case(when):
 )
 def test_a_result_that_repeats_what_its_step_says_is_the_same_wherever_it_is_passed_on(kind, old, new):
     was, would_be = ({"values": [result(kind, data)]} for data in (old, new))
-    assert differences(was, would_be)
-    assert not differences(was, would_be, renamed={})
+    assert diff_values(was, would_be)
+    assert not diff_values(was, would_be, renamed={})
 
 
 def test_fields_of_these_names_count_in_other_objects():
     was = {"condition": "new", "case": "a", "step": "pay", "duration": "1h", "message": "pay"}
     would_be = {"condition": "used", "case": "b", "step": "charge", "duration": "2h", "message": "charge"}
-    assert len(differences(was, would_be, renamed={"pay": "charge"}).fields) == 5
+    assert len(diff_values(was, would_be, renamed={"pay": "charge"}).fields) == 5
 
 
 def failed(step, message="GET https://shop.example/pay answered 404"):
@@ -52,9 +52,9 @@ def failed(step, message="GET https://shop.example/pay answered 404"):
 
 
 def test_an_error_is_the_same_under_the_new_id_of_its_step_and_under_no_other():
-    assert not differences(failed("pay"), failed("my pay"), renamed={"pay": "my pay"})
-    assert differences(failed("pay"), failed("other"), renamed={"pay": "my pay"})
-    assert differences(failed("pay"), failed("pay", "it is gone"), renamed={"pay": "my pay"})
+    assert not diff_values(failed("pay"), failed("my pay"), renamed={"pay": "my pay"})
+    assert diff_values(failed("pay"), failed("other"), renamed={"pay": "my pay"})
+    assert diff_values(failed("pay"), failed("pay", "it is gone"), renamed={"pay": "my pay"})
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_the_texts_of_errors_are_compared_without_ids_and_expressions(would_be, 
 def test_a_function_gets_the_same_error_but_a_request_that_carries_it_is_another():
     def holds(kind, data, **more):
         old, new = (question(kind, data, to_json(failed(id)), **more) for id in ("pay", "charge"))
-        return compared(old, new, {"pay": "charge"}).answer_holds
+        return compare_requests(old, new, {"pay": "charge"}).is_response_valid
 
-    assert holds("tell", {}, types={"tell": stand_in("tell", "write")})
+    assert holds("tell", {}, types={"tell": placeholder_step_type("tell", "write")})
     assert not holds("http", {"url": "https://shop.example/", "method": "POST", "body": "{{ input }}"})

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from node.replaying.renames import pairs_of
-from workflow.definition import LoadError
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.renaming import renamed
+from node.features.debugging.replay.renames import match_steps
+from node.language.analysis.renamer import with_steps_renamed
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
 
 ROOT = Path(__file__).parents[3]
 
@@ -27,7 +27,9 @@ def flow(*edges, level=2, **steps):
 
 
 def pairs(old, new):
-    return pairs_of(*[compile_plan(load(json.dumps(each).encode(), for_others=True)) for each in (old, new)])
+    return match_steps(
+        *[compile_plan(load(json.dumps(each).encode(), for_others=True)) for each in (old, new)]
+    )
 
 
 def get(url):
@@ -41,14 +43,14 @@ ORDER = flow(
 
 def test_steps_are_found_under_other_ids_with_the_expressions_that_name_them():
     names = {"a": "my-count", "c": "fetch"}
-    found = pairs(ORDER, renamed(ORDER, names).workflow)
+    found = pairs(ORDER, with_steps_renamed(ORDER, names).workflow)
     assert found.renamed == names
     assert found.old_ids == {"my-count": "a", "b": "b", "fetch": "c", "d": "d"}
 
 
 @pytest.mark.parametrize("names", [{"a": "b", "b": "a"}, {"a": "b", "b": "c", "c": "e"}])
 def test_ids_that_are_swapped_or_handed_on_are_followed_beside_a_change(names):
-    new = renamed(ORDER, names).workflow
+    new = with_steps_renamed(ORDER, names).workflow
     assert pairs(ORDER, new).renamed == names
     new["nodes"][3]["data"]["expression"] += " + 1"
     assert pairs(ORDER, new).renamed == names
@@ -57,7 +59,7 @@ def test_ids_that_are_swapped_or_handed_on_are_followed_beside_a_change(names):
 def test_steps_that_say_the_same_are_told_apart_by_their_neighbours():
     old = flow("x>p", "y>q", x="1", y="2", p=get("{{ input }}"), q=get("{{ input }}"))
     for names in ({"p": "q", "q": "p"}, {"p": "z", "q": "a"}):
-        assert pairs(old, renamed(old, names).workflow).renamed == names
+        assert pairs(old, with_steps_renamed(old, names).workflow).renamed == names
 
 
 def test_two_steps_that_have_swapped_what_they_say_are_changed_and_not_renamed():
@@ -66,7 +68,7 @@ def test_two_steps_that_have_swapped_what_they_say_are_changed_and_not_renamed()
 
 
 def test_a_step_that_is_renamed_and_changed_is_found_by_its_place():
-    new = renamed(ORDER, {"c": "fetch"}).workflow
+    new = with_steps_renamed(ORDER, {"c": "fetch"}).workflow
     new["nodes"][2]["data"]["method"] = "POST"
     assert pairs(ORDER, new).renamed == {"c": "fetch"}
 
@@ -93,14 +95,14 @@ def test_a_step_may_take_the_id_of_one_that_is_gone():
 def test_level_1_is_followed_too():
     old = flow("a>c", "b>c", level=1, a=("number", {"value": 1}), b=("number", {"value": 2}), c="node.a + 1")
     names = {"a": "b", "b": "first"}
-    assert pairs(old, renamed(old, names).workflow).renamed == names
+    assert pairs(old, with_steps_renamed(old, names).workflow).renamed == names
 
 
 def test_a_long_chain_of_steps_that_are_all_alike_is_followed():
     ids = [f"s{n}" for n in range(200)]
     old = flow(*map("{}>{}".format, ids, ids[1:]), **dict.fromkeys(ids, "input"))
     names = dict(zip(ids, reversed(ids), strict=True))
-    assert pairs(old, renamed(old, names).workflow).new_ids == names
+    assert pairs(old, with_steps_renamed(old, names).workflow).new_ids == names
 
 
 def test_all_examples_are_followed_with_their_ids_shuffled():
@@ -109,7 +111,7 @@ def test_all_examples_are_followed_with_their_ids_shuffled():
         old = json.loads(path.read_text())
         ids = [node["id"] for node in old.get("nodes", ())]
         names = dict(zip(ids, rng.sample(ids, len(ids)), strict=True))
-        new, left = renamed(old, names)
+        new, left = with_steps_renamed(old, names)
         rng.shuffle(new.get("nodes", []))
         try:
             found = pairs(old, new)

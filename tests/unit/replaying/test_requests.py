@@ -9,14 +9,14 @@ from urllib.parse import parse_qs
 import pytest
 from aiohttp import web
 
-from node.replaying.questions import Links, lent, question_of
-from node.values.signal_links import Bound, links_of
-from node.worker.http_client import AiohttpClient
+from node.features.debugging.replay.requests import ReplaySignedLinks, build_step_request, replay_services
+from node.language import codec
+from node.language.steps.base import NamedClient, RunState, Services, Settings
+from node.language.values import Bytes, from_json
+from node.values.signed_links import LinkClaims, link_signer_for
+from node.worker.http_steps.client import AiohttpClient
 from tests.transcripts import transcribed
 from tests.unit.replaying.asking import NOW, plan_of, question, told
-from workflow import codec
-from workflow.steps.base import NamedClient, RunState, Services, Settings
-from workflow.values import Bytes, from_json
 
 URL = "https://shop.example/orders"
 SAME = (True, [])
@@ -80,7 +80,7 @@ def test_a_named_client_is_known_by_its_name_and_the_path_below_it():
         False,
         [("client", "shop", "bank"), ("url", "/orders/7", "/orders/8")],
     )
-    assert http(f"{URL}?page=2", client="shop", url="{{ input }}").asked["url"] == URL
+    assert http(f"{URL}?page=2", client="shop", url="{{ input }}").content["url"] == URL
     assert http(client="shop", url="../x").failure.text == transcribed()
 
 
@@ -110,7 +110,7 @@ def test_a_secret_is_known_by_its_name_and_its_field():
     ],
 )
 def test_a_secret_may_be_any_part_of_the_address(data, url):
-    assert http(7, **data).asked["url"] == url
+    assert http(7, **data).content["url"] == url
 
 
 def test_what_is_computed_of_a_secret_differs_only_with_what_else_it_is_computed_of():
@@ -136,7 +136,7 @@ def test_what_is_computed_of_a_secret_differs_only_with_what_else_it_is_computed
 )
 def test_a_step_that_fails_before_it_asks_has_that_failure(data, code, headers):
     failed = http({}, headers=headers, **data)
-    assert (failed.failure.code, failed.asked) == (code, {})
+    assert (failed.failure.code, failed.content) == (code, {})
     assert told(failed, http({}, headers=headers, **data)) == SAME
     assert told(http(), failed) == (False, [("error", None, failed.failure.text)])
 
@@ -152,10 +152,12 @@ def test_the_clock_and_links_give_both_definitions_the_same():
 
 @pytest.mark.parametrize("within", ["{}", "see http://a.example/ or {}.", "https://t.example/?to={quoted}"])
 def test_a_link_that_stands_in_the_recording_is_made_again_also_for_a_renamed_approval(within):
-    real = links_of(b"k" * 32, "https://flows.example/node", "e1").address("ok", Bound("ann", ()))
+    real = link_signer_for(b"k" * 32, "https://flows.example/node", "e1").url("ok", LinkClaims("ann", ()))
     text = within.format(real, quoted=real.replace(":", "%3A").replace("/", "%2F"))
     plan, step = plan_of("approval", {"link": True}, id="check")
-    link = Links("e1", lambda: [codec.encode({"text": text})]).of(plan, step.index, (), {"check": "ok"})
+    link = ReplaySignedLinks("e1", lambda: [codec.encode({"text": text})]).of(
+        plan, step.index, (), {"check": "ok"}
+    )
     assert link("check", "ann") == real
     assert link("check", "bob").startswith("https://node.invalid/v1/links/e1/ok/")
 
@@ -163,7 +165,7 @@ def test_a_link_that_stands_in_the_recording_is_made_again_also_for_a_renamed_ap
 def test_a_level_1_step_is_not_counted_by_being_asked():
     plan, step = plan_of("http", {"url": URL}, level=1)
     state = RunState()
-    assert question_of(plan, step, [], state, lent(lambda: NOW)).asked["url"] == URL
+    assert build_step_request(plan, step, [], state, replay_services(lambda: NOW)).content["url"] == URL
     assert state.http_calls == 0
 
 
@@ -241,7 +243,9 @@ async def test_a_question_is_what_a_server_gets_from_the_real_client():
         inputs = [from_json({"name": "ü/?"}) | {"file": FILE}]
         for data in SENT:
             plan, step = plan_of("http", data if "client" in data else data | {"url": base + data["url"]})
-            asked = question_of(plan, step, inputs, RunState("e1", "key"), lent(lambda: NOW)).asked
+            asked = build_step_request(
+                plan, step, inputs, RunState("e1", "key"), replay_services(lambda: NOW)
+            ).content
             assert not seen
             await step.step_type.run(step.step, inputs, RunState("e1", "key"), real)
             got = seen.pop()

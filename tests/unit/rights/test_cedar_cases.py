@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.rights.cedar import Policies, policies_of
+from node.authorization.cedar import CedarPolicySet, policies_by_name
 
 CASES = Path(__file__).resolve().parents[4] / "shared" / "public" / "cedar"
 FILES = sorted(CASES.glob("tests/*/*.json"))
@@ -17,12 +17,12 @@ def test_a_case_is_decided_as_by_cedar(path: Path) -> None:
     case = json.loads(path.read_text())
     text = (CASES / case["policies"]).read_text()
     entities = (CASES / case["entities"]).read_text()
-    by_place = {name: f"policy{place}" for place, name in enumerate(policies_of(text))}
-    policies = Policies(policies_of(text), (CASES / case["schema"]).read_text())
+    by_place = {name: f"policy{place}" for place, name in enumerate(policies_by_name(text))}
+    policies = CedarPolicySet(policies_by_name(text), (CASES / case["schema"]).read_text())
     assert case["requests"]
     for asked in case["requests"]:
         request = {name: asked[name] for name in ("principal", "action", "resource", "context")}
-        found = policies.ask(request, entities)
+        found = policies.evaluate(request, entities)
         assert found.is_allowed == (asked["decision"] == "allow"), asked["description"]
         assert sorted(by_place[name] for name in found.rules) == sorted(asked["reason"])
         failed = [name for error in found.errors for name in by_place if f"`{name}`" in error]

@@ -5,36 +5,47 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from node.authorization.evaluator import (
+    CLUSTER,
+    TENANT,
+    AuthorizationDecision,
+    PolicyEvaluator,
+    PolicyResource,
+)
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission, permits
+from node.authorization.policies import (
+    RESOURCE_TYPES,
+    PoliciesInvalid,
+    PolicyApprovalRequirement,
+    parse_policies,
+)
 from node.caller import Caller
-from node.rights.judge import CLUSTER, TENANT, Judge, Thing, Verdict
-from node.rights.permissions import ROLES, RULES, Permission, permits
-from node.rights.rules import THINGS, Agreement, RulesInvalid, read
 
 ANN = Caller("jwt:ann", "acme", "author", "jwt", "10.1.2.3", groups=("authors",), login_at=1000.0)
-REFUND = Thing("Workflow", "refund")
+REFUND = PolicyResource("Workflow", "refund")
 NOW = 1060.0
 
 
 def verdict(
     rules: str,
     permission: Permission = Permission.WRITE,
-    thing: Thing = REFUND,
+    thing: PolicyResource = REFUND,
     caller: Caller = ANN,
     agreed: tuple[str, ...] = (),
-) -> Verdict:
-    read(rules)  # they are right
-    return Judge([rules]).decide(caller, caller.role, permission, thing, NOW, agreed)
+) -> AuthorizationDecision:
+    parse_policies(rules)  # they are right
+    return PolicyEvaluator([rules]).decide(caller, caller.role, permission, thing, NOW, agreed)
 
 
 @pytest.mark.parametrize("everywhere", [False, True])
 def test_the_rules_that_are_built_in_say_what_the_table_of_roles_says(everywhere: bool) -> None:
-    judge = Judge([])
+    judge = PolicyEvaluator([])
     for role in (*ROLES, "", "boss"):
         for method, subject in (("jwt", "jwt:ann"), ("token", "token:4f1c (ci)"), ("local", "local:root")):
             caller = replace(ANN, subject=subject, method=method, role=role, everywhere=everywhere, groups=())
-            for permission, kinds in THINGS.items():
+            for permission, kinds in RESOURCE_TYPES.items():
                 for kind in kinds:
-                    thing = Thing(kind, "" if kind in ("Tenant", "Cluster") else "x")
+                    thing = PolicyResource(kind, "" if kind in ("Tenant", "Cluster") else "x")
                     found = judge.decide(caller, role, permission, thing, NOW)
                     wanted = "yes" if permits(caller, permission) else "no"
                     assert (found.answer, found.problem) == (wanted, ""), f"{role} {permission} {thing}"
@@ -44,18 +55,20 @@ def test_the_rules_that_are_built_in_say_what_the_table_of_roles_says(everywhere
 def test_a_permit_gives_what_the_role_does_not_and_a_forbid_beats_it() -> None:
     permit = '@id("one") permit (principal == User::"ann", action, resource == Workflow::"refund");'
     guest = replace(ANN, role="guest")
-    assert verdict(permit, caller=guest) == Verdict("yes", ("one",))
-    assert verdict(permit, thing=Thing("Workflow", "payroll"), caller=guest) == Verdict("no")
+    assert verdict(permit, caller=guest) == AuthorizationDecision("yes", ("one",))
+    assert verdict(
+        permit, thing=PolicyResource("Workflow", "payroll"), caller=guest
+    ) == AuthorizationDecision("no")
     wall = '@id("wall") forbid (principal in Group::"authors", action, resource);'
-    assert verdict(permit + wall) == Verdict("no", ("wall",))
+    assert verdict(permit + wall) == AuthorizationDecision("no", ("wall",))
     assert verdict(permit + wall, caller=replace(ANN, groups=())).answer == "yes"
 
 
 def test_a_rule_that_reads_a_missing_attribute_is_not_taken_and_refuses_if_it_is_there() -> None:
     text = 'forbid (principal, action, resource) when { principal.department == "sales" };'
-    with pytest.raises(RulesInvalid, match="department"):
-        read(text)
-    found = Judge([text]).decide(ANN, ANN.role, Permission.READ, TENANT, 0.0)
+    with pytest.raises(PoliciesInvalid, match="department"):
+        parse_policies(text)
+    found = PolicyEvaluator([text]).decide(ANN, ANN.role, Permission.READ, TENANT, 0.0)
     assert (found.answer, "department" in found.problem) == ("no", True)
 
 
@@ -76,29 +89,35 @@ def test_a_call_is_held_when_all_that_stands_before_it_are_doors() -> None:
         '@id("two") @agree("2 of board") @urgent("5m") forbid (principal, action, resource);'
     )
     found = verdict(doors)
-    both = (Agreement(1, "finance"), Agreement(2, "board"))
-    assert found == Verdict("held", ("one", "two"), both, 300.0, permitted_by=("role author",))
+    both = (PolicyApprovalRequirement(1, "finance"), PolicyApprovalRequirement(2, "board"))
+    assert found == AuthorizationDecision("held", ("one", "two"), both, 300.0, permitted_by=("role author",))
     assert verdict(doors, agreed=("one",)) == replace(found, rules=("two",), agreements=both[1:])
     assert verdict(doors, agreed=("one", "two")).answer == "yes"
-    assert verdict(doors + '@id("wall") forbid (principal, action, resource);') == Verdict("no", ("wall",))
+    assert verdict(doors + '@id("wall") forbid (principal, action, resource);') == AuthorizationDecision(
+        "no", ("wall",)
+    )
     as_guest = verdict(doors, caller=replace(ANN, role="guest"))
-    assert as_guest == Verdict("no", approval_rules=("one", "two")), "an approval cannot replace a permission"
+    assert as_guest == AuthorizationDecision("no", approval_rules=("one", "two")), (
+        "an approval cannot replace a permission"
+    )
 
 
 def test_an_agreement_opens_no_wall_that_has_its_name_now() -> None:
     """A rule without an @id is called by its place: another one may stand there since."""
-    assert verdict("forbid (principal, action, resource);", agreed=("rule 1",)) == Verdict("no", ("rule 1",))
+    assert verdict("forbid (principal, action, resource);", agreed=("rule 1",)) == AuthorizationDecision(
+        "no", ("rule 1",)
+    )
     assert verdict("permit (principal, action, resource);", agreed=("role author",)).answer == "yes"
 
 
 def test_a_rule_is_known_by_another_name_where_all_tenants_have_one_of_the_same() -> None:
     door = '@id("a") @agree("%s") forbid (principal, action, resource);'
-    judge = Judge([door % "1 of role:admin", door % "2 of finance"])
-    assert [judge.agreement(name) for name in ("a", "a (2)")] == [
-        Agreement(1, "role:admin"),
-        Agreement(2, "finance"),
+    judge = PolicyEvaluator([door % "1 of role:admin", door % "2 of finance"])
+    assert [judge.required_approval(name) for name in ("a", "a (2)")] == [
+        PolicyApprovalRequirement(1, "role:admin"),
+        PolicyApprovalRequirement(2, "finance"),
     ]
-    assert judge.agreement("b") is None
+    assert judge.required_approval("b") is None
 
 
 @pytest.mark.parametrize(
@@ -143,7 +162,7 @@ def test_rules_may_speak_of_where_a_call_comes_from_and_of_whom(
 
 def test_what_belongs_to_all_tenants_is_asked_of_the_cluster() -> None:
     queue = 'permit (principal, action == Action::"cluster:operate", resource == Queue::"gpu");'
-    assert verdict(queue, Permission.CLUSTER_OPERATE, Thing("Queue", "gpu")).answer == "yes"
+    assert verdict(queue, Permission.CLUSTER_OPERATE, PolicyResource("Queue", "gpu")).answer == "yes"
     assert verdict(queue, Permission.CLUSTER_OPERATE, CLUSTER).answer == "no"
     assert verdict(queue, Permission.ACCESS, TENANT).answer == "no"
-    assert RULES[Permission.CLUSTER_OPERATE].everywhere
+    assert PERMISSION_REQUIREMENTS[Permission.CLUSTER_OPERATE].everywhere

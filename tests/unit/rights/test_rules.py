@@ -6,21 +6,21 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from node.caller import Caller
-from node.rights.judge import TENANT, Judge
-from node.rights.permissions import RULES, Permission
-from node.rights.rules import (
+from node.authorization.evaluator import TENANT, PolicyEvaluator
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
+from node.authorization.policies import (
     _TOO_LONG,
     BUILT_IN,
-    THINGS,
-    Agreement,
-    RulesInvalid,
-    merged,
-    read,
+    RESOURCE_TYPES,
+    PoliciesInvalid,
+    PolicyApprovalRequirement,
+    load_policies,
+    merge_policies,
+    parse_policies,
     rules_bytes_max,
     rules_max,
-    rules_of,
 )
+from node.caller import Caller
 from tests.transcripts import Transcribed, transcribed
 
 ALL = "permit (principal, action, resource);"
@@ -28,8 +28,8 @@ WALL = "forbid (principal, action, resource);"
 
 
 def problems(text: str) -> list[tuple[str, str]]:
-    with pytest.raises(RulesInvalid) as caught:
-        read(text)
+    with pytest.raises(PoliciesInvalid) as caught:
+        parse_policies(text)
     return list(caught.value.problems)
 
 
@@ -79,7 +79,7 @@ def test_all_that_is_wrong_is_told_at_once() -> None:
 def test_two_rules_have_no_name_in_common_also_where_one_has_none() -> None:
     assert problems(f'@id("a") {ALL}\n@id("a") {WALL}') == [("line 2", transcribed("1", "'a'"))]
     assert problems(f'@id("rule 2") {ALL}\n{WALL}')[0][0] == "line 2"
-    assert [rule.id for rule in read(f'{ALL} @id("a") {ALL} {WALL} @id("") {ALL}')] == [
+    assert [rule.id for rule in parse_policies(f'{ALL} @id("a") {ALL} {WALL} @id("") {ALL}')] == [
         "rule 1",
         "a",
         "rule 3",
@@ -88,18 +88,22 @@ def test_two_rules_have_no_name_in_common_also_where_one_has_none() -> None:
 
 
 def test_an_agreement_and_its_bounds_are_read() -> None:
-    [rule] = read(f'@id("x") @agree("20 of the board") @urgent("8h") {WALL}')
-    assert (rule.agreement, rule.urgent_s, rule.permits) == (Agreement(20, "the board"), 28800.0, False)
-    [rule] = read(f'@id("x") @agree("1 of role:admin") @urgent("30m") {WALL}')
-    assert (rule.agreement, rule.urgent_s) == (Agreement(1, "role:admin"), 1800.0)
+    [rule] = parse_policies(f'@id("x") @agree("20 of the board") @urgent("8h") {WALL}')
+    assert (rule.agreement, rule.urgent_s, rule.permits) == (
+        PolicyApprovalRequirement(20, "the board"),
+        28800.0,
+        False,
+    )
+    [rule] = parse_policies(f'@id("x") @agree("1 of role:admin") @urgent("30m") {WALL}')
+    assert (rule.agreement, rule.urgent_s) == (PolicyApprovalRequirement(1, "role:admin"), 1800.0)
 
 
 def test_there_are_so_many_rules_and_bytes_and_no_more() -> None:
-    assert len(read(ALL * rules_max)) == rules_max
+    assert len(parse_policies(ALL * rules_max)) == rules_max
     assert "rules_max=300" in problems(ALL * (rules_max + 1))[0][1]
     text = ALL + "//" + "é" * ((rules_bytes_max - len(ALL) - 2) // 2)
     text += "x" * (rules_bytes_max - len(text.encode()))
-    assert len(read(text)) == 1
+    assert len(parse_policies(text)) == 1
     assert "rules_bytes_max" in problems(text + "x")[0][1]
 
 
@@ -124,27 +128,29 @@ def test_there_are_so_many_rules_and_bytes_and_no_more() -> None:
 )
 def test_files_are_taken_as_editors_write_them(text: str, names: list[str]) -> None:
     """What was read one by one is what is asked later, all together."""
-    rules = read(text)
+    rules = parse_policies(text)
     assert [rule.id for rule in rules] == names
-    assert list(merged([text]))[-len(names) :] == names or not names
-    assert len(merged([text])) == len(merged([])) + len(names)
+    assert list(merge_policies([text]))[-len(names) :] == names or not names
+    assert len(merge_policies([text])) == len(merge_policies([])) + len(names)
 
 
 def test_rules_of_the_tenant_and_of_all_keep_apart_where_they_have_one_name() -> None:
-    found = merged([f'@id("a") {ALL}', f'@id("a") {WALL} @id("a .2") {ALL}', f'@id("a") {ALL}'])
+    found = merge_policies([f'@id("a") {ALL}', f'@id("a") {WALL} @id("a .2") {ALL}', f'@id("a") {ALL}'])
     assert [name for name in found if name.startswith("a")] == ["a", "a (2)", "a .2", "a (3)"]
     assert [found[name]["effect"] for name in ("a", "a (2)", "a (3)")] == ["permit", "forbid", "permit"]
 
 
 def test_each_permission_that_a_login_is_asked_for_has_its_things_and_a_rule_of_roles() -> None:
-    assert set(THINGS) == set(RULES) - {Permission.OPEN}
-    assert all(f'Action::"{permission}"' in BUILT_IN for permission in THINGS.keys() - {Permission.DATA_HELD})
-    assert len(read(BUILT_IN.replace('@id("role', '@id("as role'))) == len(merged([]))
+    assert set(RESOURCE_TYPES) == set(PERMISSION_REQUIREMENTS) - {Permission.OPEN}
+    assert all(
+        f'Action::"{permission}"' in BUILT_IN for permission in RESOURCE_TYPES.keys() - {Permission.DATA_HELD}
+    )
+    assert len(parse_policies(BUILT_IN.replace('@id("role', '@id("as role'))) == len(merge_policies([]))
 
 
 def test_a_carriage_return_alone_ends_a_comment_and_a_line() -> None:
     text = f'// one\r@id("a") {ALL} // two\r@id("b") {WALL}\n@id("c") {WALL}\r'
-    assert [rule.id for rule in read(text)] == list(merged([text]))[-3:] == ["a", "b", "c"]
+    assert [rule.id for rule in parse_policies(text)] == list(merge_policies([text]))[-3:] == ["a", "b", "c"]
     assert problems(f'{ALL}\r{WALL}\r\n@id("a/b") {ALL}')[0][0] == "line 3"
 
 
@@ -152,7 +158,7 @@ def test_a_carriage_return_alone_ends_a_comment_and_a_line() -> None:
 def test_no_rule_is_lost_in_a_comment_that_an_editor_shows_as_ended(end: str) -> None:
     [(place, what)] = problems(f"{ALL}\n// the wall{end}{WALL}")
     assert (place, f"U+{ord(end):04X}" in what, "comment" in what) == ("line 2", True, True)
-    assert len(read(f"{ALL} // nothing follows{end}\n{WALL}")) == 2
+    assert len(parse_policies(f"{ALL} // nothing follows{end}\n{WALL}")) == 2
 
 
 @pytest.mark.parametrize(
@@ -190,8 +196,11 @@ def test_a_missing_quote_is_not_blamed_on_the_letters_of_a_later_name() -> None:
 
 
 def test_such_characters_may_stand_where_they_change_nothing() -> None:
-    assert len(read(f'// “a\xa0b” # c\n@about("the “wall”,\xa0#1")\xa0{WALL.replace(" ", chr(0xA0))}')) == 1
-    assert len(read('forbid (principal in Group::"night\\u{a0}shift", action, resource);')) == 1
+    assert (
+        len(parse_policies(f'// “a\xa0b” # c\n@about("the “wall”,\xa0#1")\xa0{WALL.replace(" ", chr(0xA0))}'))
+        == 1
+    )
+    assert len(parse_policies('forbid (principal in Group::"night\\u{a0}shift", action, resource);')) == 1
 
 
 def _when(condition: str) -> str:
@@ -218,22 +227,22 @@ def test_a_rule_of_any_depth_can_be_asked_or_is_refused(shape: str) -> None:
     for size in (*range(1, 70), 95, 190, 5000):
         text = LONG[shape](size)
         with ThreadPoolExecutor(1) as thread:
-            error = thread.submit(read, text).exception()
+            error = thread.submit(parse_policies, text).exception()
         if error is None:
             assert size < 5000
-            assert not Judge([text]).decide(caller, "admin", Permission.READ, TENANT, 0.0).problem
+            assert not PolicyEvaluator([text]).decide(caller, "admin", Permission.READ, TENANT, 0.0).problem
         else:
             assert (size > 20, _TOO_LONG in str(error)) == (True, True), (size, error)
 
 
 def test_a_long_list_is_no_long_rule() -> None:
     names = ", ".join(f'Workflow::"a.b-{number}"' for number in range(1000))
-    assert len(read(_when(f"resource in [{names}]"))) == 1
+    assert len(parse_policies(_when(f"resource in [{names}]"))) == 1
 
 
 def test_rules_that_are_in_force_are_as_they_were_read() -> None:
     text = '// ours\r@id("a") @agree("2 of b") @urgent("5m") forbid (principal, action, resource);\r' + _when(
         "true"
     )
-    assert rules_of(text) == read(text)
-    assert rules_of("") == ()
+    assert load_policies(text) == parse_policies(text)
+    assert load_policies("") == ()

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from node.authorization import policies
+from node.authorization.evaluator import TENANT, PolicyEvaluator
+from node.authorization.hosts import HostInvalid, normalize_endpoint
+from node.authorization.permissions import Permission
+from node.authorization.policies import PoliciesInvalid, parse_policies
+from node.authorization.step_evaluator import StepPolicyEvaluator, StepPrincipal
 from node.caller import Caller
-from node.rights import rules
-from node.rights.hosts import HostInvalid, normal_place
-from node.rights.judge import TENANT, Judge
-from node.rights.permissions import Permission
-from node.rights.rules import RulesInvalid, read
-from node.rights.steps import StepJudge, StepName
 from tests.transcripts import Transcribed, transcribed
 
-PAY_OUT = StepName("shop", "refund", "pay_out")
+PAY_OUT = StepPrincipal("shop", "refund", "pay_out")
 ANY_HOST = 'permit (principal, action == Action::"connect", resource);'
 
 
@@ -23,15 +23,15 @@ def rule(
     return f'{effect} (principal {who}, action == Action::"{action}", resource {resource}) {rest};\n'
 
 
-def judge(*texts: str) -> StepJudge:
+def judge(*texts: str) -> StepPolicyEvaluator:
     for text in texts:
-        read(text)
-    return StepJudge(texts)
+        parse_policies(text)
+    return StepPolicyEvaluator(texts)
 
 
 def said(text: str) -> str:
-    with pytest.raises(RulesInvalid) as caught:
-        read(text)
+    with pytest.raises(PoliciesInvalid) as caught:
+        parse_policies(text)
     return str(caught.value)
 
 
@@ -57,7 +57,7 @@ def said(text: str) -> str:
 )
 def test_a_host_that_would_never_match_is_refused_with_one_that_is_taken(written: str, meant: str) -> None:
     assert said(rule(written)) == transcribed(meant)
-    read(rule("in " + meant.rpartition(" ")[2]))
+    parse_policies(rule("in " + meant.rpartition(" ")[2]))
 
 
 @pytest.mark.parametrize(
@@ -114,21 +114,23 @@ def test_a_mistake_is_told_with_what_to_write(text: str, words: Transcribed) -> 
 
 def test_rules_about_steps_among_others_are_checked_in_as_few_goes(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
-    check = rules.problems_of
-    monkeypatch.setattr(rules, "problems_of", lambda text, schema: asked.append(text) or check(text, schema))
+    check = policies.validation_errors
+    monkeypatch.setattr(
+        policies, "validation_errors", lambda text, schema: asked.append(text) or check(text, schema)
+    )
     pair = rule('== Host::"a.example:1"') + rule("", "look", 'in Group::"g"')
-    assert [each.of_steps for each in read(pair * 40)] == [("connect",), ()] * 40
+    assert [each.step_actions for each in parse_policies(pair * 40)] == [("connect",), ()] * 40
     assert len(asked) == 4
 
 
 def test_rules_about_people_and_about_steps_do_not_reach_each_other() -> None:
     people = judge("permit (principal, action, resource); forbid (principal, action, resource);")
-    assert not people.has_walls
+    assert not people.requires_sandbox
     assert [people.decide(PAY_OUT, each, "x").answer for each in ("secret", "identity")] == ["yes", "no"]
-    steps = Judge([rule("", effect="forbid") + rule("", "secret", 'in Workflow::"refund"')])
+    steps = PolicyEvaluator([rule("", effect="forbid") + rule("", "secret", 'in Workflow::"refund"')])
     admin = Caller("token:a", "shop", "admin", "token")
     assert steps.decide(admin, "admin", Permission.ACCESS, TENANT, 0.0).answer == "yes"
-    assert not steps.named
+    assert not steps.named_resources
 
 
 @pytest.mark.parametrize(
@@ -157,22 +159,22 @@ def test_no_spelling_and_no_permit_of_a_tenant_gets_past_a_forbid_of_the_cluster
 def test_only_a_forbid_that_names_an_address_bars_the_names_that_lead_there() -> None:
     only = rule("", effect="forbid", rest='unless { resource in Domain::"internal:1" }')
     found = judge(ANY_HOST + only + '@id("db")' + rule('== Host::"10.1.2.3:1"', effect="forbid"))
-    barred = found.barred(PAY_OUT, "10.1.2.3", 1)
+    barred = found.denial_for_address(PAY_OUT, "10.1.2.3", 1)
     assert barred is not None
     assert barred.rules == ("db",)
-    assert found.barred(PAY_OUT, "10.1.2.4", 1) is None
-    assert found.rights([PAY_OUT]).ports == (1,)
+    assert found.denial_for_address(PAY_OUT, "10.1.2.4", 1) is None
+    assert found.permissions_for([PAY_OUT]).ports == (1,)
 
 
 @pytest.mark.parametrize("text", ["a", "a:", "a:-1", "a:٤", ":1", "a..b:1", "a" * 64 + ":1", "a@b:1", "[a:1"])
 def test_what_is_no_host_and_port_has_no_spelling(text: str) -> None:
     with pytest.raises(HostInvalid):
-        normal_place(text)
+        normalize_endpoint(text)
 
 
 def test_a_folder_is_opened_with_all_that_is_in_it() -> None:
     found = judge(rule('== Folder::"/data"', "write") + rule('in Folder::"/data/out"', "write"))
-    assert found.rights([PAY_OUT]).folders == ("/data",)
+    assert found.permissions_for([PAY_OUT]).folders == ("/data",)
     answers = [found.decide(PAY_OUT, "write", each).answer for each in ("/data/a/", "/data2", "/data/../etc")]
     assert answers == ["yes", "no", "no"]
 
@@ -183,20 +185,22 @@ def test_a_folder_that_a_forbid_reaches_into_stays_closed(kept: str) -> None:
         rule(f'in Folder::"{each}"', "write") for each in ("/data", "/data/out", "/data/keys/a")
     )
     found = judge('@id("keys")' + rule(kept, "write", effect="forbid"), permits)
-    assert found.rights([PAY_OUT]).folders == ("/data/out",)
+    assert found.permissions_for([PAY_OUT]).folders == ("/data/out",)
     assert found.decide(PAY_OUT, "write", "/data/other").rules == ("keys",)
     assert found.decide(PAY_OUT, "write", "/data/out/a").answer == "yes"
 
 
 def test_a_workflow_that_is_registered_as_inline_has_no_more_than_those_that_are_sent_along() -> None:
     found = judge(rule("", "secret", 'in Workflow::"inline"'))
-    assert found.rights([StepName("shop", "inline", "a")]) == found.rights([StepName("shop", "", "a")])
+    assert found.permissions_for([StepPrincipal("shop", "inline", "a")]) == found.permissions_for(
+        [StepPrincipal("shop", "", "a")]
+    )
 
 
 def test_a_step_whose_id_has_a_slash_is_no_other_step() -> None:
     found = judge(rule("", "secret", '== Step::"refund/a%2Fb"'))
     steps = ("a/b", "a%2Fb")
-    assert [found.decide(StepName("shop", "refund", id), "secret", "x").answer for id in steps] == [
+    assert [found.decide(StepPrincipal("shop", "refund", id), "secret", "x").answer for id in steps] == [
         "yes",
         "no",
     ]

@@ -8,24 +8,24 @@ from typing import Any
 from prometheus_client.exposition import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.coordinator.leader.figures import PAIRS_MAX, TaskFigures, queue_ages
-from node.coordinator.leader.standing import WaitingReason
-from node.coordinator.state.program import Program
+from node.coordinator.leader.scheduling.queue_position import WaitingReason
+from node.coordinator.leader.task_metrics import PAIRS_MAX, TaskMetrics, queue_ages
+from node.coordinator.state.executions.program import Program
 from node.coordinator.state.state import Attempt
 from node.features import metrics
-from node.telemetry.collector import registry_of
-from node.telemetry.figures import LoopLag, disk_figures
+from node.language.messages import ControlPlan, SegmentPlan, StepError, StepPolicy
+from node.telemetry.collector import build_registry
 from node.telemetry.histograms import Histogram
+from node.telemetry.measurements import LoopLag, measure_disk
 from node.telemetry.metrics import SERIES_MAX
 from tests.waiting import until
-from workflow.messages import ControlPlan, SegmentPlan, StepError, StepPolicy
 
 EVERY = [metric for group in metrics() for metric in group.metrics]
 
 
 def scraped(figures: dict[str, Any]) -> dict[tuple[str, ...], float]:
     """(name, label values…) -> value."""
-    text = generate_latest(registry_of(metrics(), lambda: figures)).decode()
+    text = generate_latest(build_registry(metrics(), lambda: figures)).decode()
     return {
         (sample.name, *[value for _, value in sorted(sample.labels.items())]): sample.value
         for family in text_string_to_metric_families(text)
@@ -79,25 +79,25 @@ def test_of_many_queues_the_smallest_are_told_together() -> None:
 
 
 def test_tasks_are_counted_by_queue_and_type_and_beyond_the_bound_together() -> None:
-    figures = TaskFigures()
+    figures = TaskMetrics()
     for number in range(PAIRS_MAX + 20):
         segment_of = program(f"q{number}", "charge")
-        figures.handed_out(segment_of, Attempt(0, failures=number % 2), 0.01)
-        figures.ended(segment_of, 0, None, 0.1)
-    told = figures.figures()
+        figures.record_dispatch(segment_of, Attempt(0, failures=number % 2), 0.01)
+        figures.record_result(segment_of, 0, None, 0.1)
+    told = figures.snapshot()
     assert len(told["waits"]) == PAIRS_MAX + 1
     assert sum(told["waits"]["other", "other"].counts) == sum(told["runs"]["other", "other"].counts) == 20
     assert told["retries"] == {"charge": PAIRS_MAX // 2, "other": 10}
 
 
 def test_attempts_are_told_by_how_they_ended() -> None:
-    figures = TaskFigures()
+    figures = TaskMetrics()
     mail = program("default", "mail")
     for code in ("timeout", "cancelled", "step_failed", "anything"):
-        figures.ended(mail, 0, StepError(code, "", "a"), None)
-    figures.ended(mail, 0, None, 1.0)
-    figures.lost(mail, 0)
-    assert figures.figures()["attempts"] == {
+        figures.record_result(mail, 0, StepError(code, "", "a"), None)
+    figures.record_result(mail, 0, None, 1.0)
+    figures.record_loss(mail, 0)
+    assert figures.snapshot()["attempts"] == {
         ("mail", "timeout"): 1,
         ("mail", "cancelled"): 1,
         ("mail", "failed"): 2,
@@ -127,6 +127,6 @@ def test_the_disk_is_told_by_its_parts(tmp_path: Path) -> None:
     (tmp_path / "raft" / "journal" / "1.seg").write_bytes(b"x" * 8192)
     (tmp_path / "live.db").write_bytes(b"x" * 4096)
     (tmp_path / "live.db-wal").write_bytes(b"x" * 4096)
-    figures = disk_figures(tmp_path, 7)
+    figures = measure_disk(tmp_path, 7)
     assert figures["parts"] == {"log": 8192, "snapshots": 0, "live": 8192, "history": 0, "payloads": 7}
     assert 0 < figures["free"] <= figures["size"]

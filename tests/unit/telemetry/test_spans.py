@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from node.process.spans import tell_task
+from node.language.messages import SegmentResult, StepError, Task
+from node.process.spans import record_task_spans
 from node.worker.messages import SegmentKind
-from workflow.messages import SegmentResult, StepError, Task
 
 KIND = SegmentKind(True, "ask", "http", 1, 2, names=((0, "ask", "http"),))
 ANSWERED = {"http.request.method": "GET", "http.response.status_code": 404}
@@ -20,7 +20,7 @@ def step_span(error: StepError | None, requests: dict[str, Any]) -> dict[str, An
     tracer: Any = SimpleNamespace(span=lambda name, *ids, **more: told.append((name, more)))
     task = Task("x", 0, (), 1, b"", {}, None, None, None, None, "", None, trace="00-…")
     result = SegmentResult({}, (), None, {} if error else {0: (0, 1000)}, error)
-    tell_task(tracer, task, KIND, result, 1.0, 2.0, requests)
+    record_task_spans(tracer, task, KIND, result, 1.0, 2.0, requests)
     assert [name for name, _ in told] == ["task http", "step http"]
     return told[1][1]
 

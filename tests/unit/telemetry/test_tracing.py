@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 
 from node import clocks
-from node.coordinator.operations import Fork
+from node.coordinator.operations import ForkOperation
 from node.telemetry.trace_ids import (
-    Trace,
-    below,
+    TraceParent,
+    format_trace,
     parse,
     parse_state,
-    trace_of,
     traceparent,
     tracestate,
+    with_parent_span,
 )
 from node.telemetry.tracing import Tracer, TraceSettings
 from tests.otlp import black_hole, receiver
@@ -32,9 +32,9 @@ ABOUT = {"service.name": "thaiyyal-node", "service.instance.id": "n1"}
 @pytest.mark.parametrize(
     ("text", "found"),
     [
-        (CALLER, Trace(CALLER[3:35], CALLER[36:52], True)),
-        (CALLER[:-2] + "00", Trace(CALLER[3:35], CALLER[36:52], False)),
-        ("cc" + CALLER[2:] + "-what-will-be", Trace(CALLER[3:35], CALLER[36:52], True)),
+        (CALLER, TraceParent(CALLER[3:35], CALLER[36:52], True)),
+        (CALLER[:-2] + "00", TraceParent(CALLER[3:35], CALLER[36:52], False)),
+        ("cc" + CALLER[2:] + "-what-will-be", TraceParent(CALLER[3:35], CALLER[36:52], True)),
         (CALLER + "-more", None),  # version 00 has nothing behind the flags
         ("ff" + CALLER[2:], None),
         ("00-" + "0" * 32 + CALLER[35:], None),
@@ -43,7 +43,7 @@ ABOUT = {"service.name": "thaiyyal-node", "service.instance.id": "n1"}
         ("", None),
     ],
 )
-def test_a_traceparent_is_read_as_the_standard_says(text: str, found: Trace | None) -> None:
+def test_a_traceparent_is_read_as_the_standard_says(text: str, found: TraceParent | None) -> None:
     assert parse(text) == found
 
 
@@ -60,19 +60,19 @@ def test_a_traceparent_is_read_as_the_standard_says(text: str, found: Trace | No
 async def test_only_a_traceparent_enters_an_execution(tmp_path: Path, text: str, taken: str) -> None:
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
         (view,) = await rig.engine.start([rig.request(trace=text)])
-        await rig.engine.operate(view.id, Fork("f", "s0", trace=text))
+        await rig.engine.operate(view.id, ForkOperation("f", "s0", trace=text))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [taken, taken]
 
 
 async def test_the_state_of_a_trace_enters_an_execution_once_all_members_can_read_it(tmp_path: Path) -> None:
-    trace = trace_of(CALLER[3:35], CALLER[36:52], sampled=True, state="shop=1,other=x y")
+    trace = format_trace(CALLER[3:35], CALLER[36:52], sampled=True, state="shop=1,other=x y")
     async with running(tmp_path, {"plan": chain(1)}, behave=lambda task: None) as rig:
         await rig.engine.member_up(
             id="n1", address="a:1", api_address="a:2", role="voter", version="2", slots=2, level=2
         )
         await rig.engine.raise_level()
         (view,) = await rig.engine.start([rig.request(trace=trace)])
-        await rig.engine.operate(view.id, Fork("f", "s0", trace=trace))
+        await rig.engine.operate(view.id, ForkOperation("f", "s0", trace=trace))
         assert [x.trace for x in rig.engine.replica.state.executions.values()] == [trace, trace]
         [task] = rig.workers.seen[:1]
     assert (traceparent(task.trace)[:36], tracestate(task.trace)) == (CALLER[:36], "shop=1,other=x y")
@@ -103,24 +103,24 @@ def test_a_tracestate_is_read_and_cut_as_the_standard_says(lines: list[str], sta
 def test_the_caller_decides_whether_it_is_traced_and_else_the_share() -> None:
     with black_hole() as address:
         never, always = (Tracer(TraceSettings(endpoint=address, sample=share), ABOUT) for share in (0.0, 1.0))
-        assert never.begin(None) is None
-        assert never.begin("nonsense") is None
-        taken = never.begin(CALLER)
+        assert never.start_request(None) is None
+        assert never.start_request("nonsense") is None
+        taken = never.start_request(CALLER)
         assert taken is not None
-        assert taken.below == below(CALLER, taken.span_id)
+        assert taken.child_trace == with_parent_span(CALLER, taken.span_id)
         assert taken.caller_span_id == CALLER[36:52]
-        with_state = never.begin(CALLER, ["a=1", "b=2"])
+        with_state = never.start_request(CALLER, ["a=1", "b=2"])
         assert with_state is not None
-        assert (traceparent(with_state.below), tracestate(with_state.below)) == (
-            below(CALLER, with_state.span_id),
+        assert (traceparent(with_state.child_trace), tracestate(with_state.child_trace)) == (
+            with_parent_span(CALLER, with_state.span_id),
             "a=1,b=2",
         )
-        passed_on = always.begin(CALLER[:-2] + "00")
+        passed_on = always.start_request(CALLER[:-2] + "00")
         assert passed_on is not None
-        assert passed_on.below.endswith("-00")
-        always.span("x", passed_on.below, "1" * 16, start=0.0, end=1.0, attributes={})
+        assert passed_on.child_trace.endswith("-00")
+        always.span("x", passed_on.child_trace, "1" * 16, start=0.0, end=1.0, attributes={})
         assert always.spans_total == 0
-        begun = always.begin(None)
+        begun = always.start_request(None)
         assert begun is not None
         assert begun.caller_span_id is None
 
@@ -193,8 +193,8 @@ async def test_a_collector_that_asks_for_patience_gets_it_and_the_spans_later(
         await tracer._send()
         await tracer._send()
         assert (collector.requests, tracer.figures()["failed_total"]) == (1, 0)
-        assert 100 < tracer._rest_until - clocks.elapsed() <= 120
-        tracer._rest_until = 0.0  # two minutes later
+        assert 100 < tracer._paused_until - clocks.elapsed() <= 120
+        tracer._paused_until = 0.0  # two minutes later
         await tracer.close(20.0)
     assert [span.name for span in collector.spans] == ["x"]
     assert [record.__dict__["event"] for record in caplog.records] == ["tracing.wait"]

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from node.sampling.local import run_sample
+from node.features.editor.test_runs.planning.verdicts import uncovered_branches
+from node.features.editor.test_runs.sample_runs.local import run_sample
+from node.features.templates.format.cards import build_card, searchable_texts
+from node.features.templates.format.parameters import check_schemas, parameters_of
+from node.features.templates.format.requirements import workflow_requirements
+from node.features.templates.format.search import build_word_index, query_words, search
 from tests.built_in import FOLDER, NAMES, built_in
-from workflow.templates.cards import card_of, texts_of
-from workflow.templates.needs import needs_of
-from workflow.templates.parameters import check_schemas, parameters_of
-from workflow.templates.search import asked_in, index_of, search
-from workflow.trials.verdicts import untaken
 
 TASKS = ("data", "business", "operations", "joining", "ai")
 EXAMPLES = FOLDER.with_name("examples")
@@ -24,7 +24,7 @@ EXAMPLES = FOLDER.with_name("examples")
 # In a process of its own, since an audit hook stays. It prints what was seen in the trials, then in a real connection.
 WATCHED = """
 import json, socket, sys
-from node.sampling.local import run_sample
+from node.features.editor.test_runs.sample_runs.local import run_sample
 from tests.built_in import NAMES, built_in
 
 OUTWARD = ("socket.connect", "socket.send", "socket.get", "socket.bind", "subprocess.", "os.exec", "os.fork",
@@ -49,7 +49,7 @@ def test_its_samples_pass_and_together_take_every_branch_and_step(name: str) -> 
     for case, outcome in outcomes.items():
         assert template.samples[case].keys() & {"expect", "expect_error"}, case
         assert (case, outcome.differences, outcome.unused) == (case, (), ())
-    assert untaken(template.workflow, outcomes.values()) == []
+    assert uncovered_branches(template.workflow, outcomes.values()) == []
     ran = {step.id for outcome in outcomes.values() for step in outcome.steps}
     assert ran == {step["id"] for step in template.workflow["nodes"]}
 
@@ -65,7 +65,7 @@ def test_no_trial_opens_a_connection_nor_one_whose_sample_answers_for_nothing() 
 @pytest.mark.parametrize("name", NAMES)
 def test_it_says_what_it_is_for(name: str) -> None:
     template = built_in(name)
-    card_of(template)
+    build_card(template)
     about = template.about
     assert (about.licence, template.workflow["workflow_id"]) == ("MIT", name)
     assert about.description
@@ -77,7 +77,7 @@ def test_it_says_what_it_is_for(name: str) -> None:
 def test_its_needs_can_be_met_by_answers_and_by_this_catalogue(name: str) -> None:
     template = built_in(name)
     check_schemas(template)
-    needs = needs_of(template.workflow, template.about.schedule)
+    needs = workflow_requirements(template.workflow, template.about.schedule)
     asked = [each for each in parameters_of(template) if each.connection]
     named = sum(len(each.steps) for each in needs.connections)
     named += sum("client" in step["data"] for step in template.workflow["nodes"] if step["type"] == "http")
@@ -117,8 +117,8 @@ def test_its_addresses_are_those_for_examples(name: str) -> None:
     ],
 )
 def test_the_words_of_a_task_find_its_template_first(query: str, name: str) -> None:
-    index = index_of([texts_of(card_of(built_in(each))) for each in NAMES])
-    (ranks,) = search([index], asked_in(query))
+    index = build_word_index([searchable_texts(build_card(built_in(each))) for each in NAMES])
+    (ranks,) = search([index], query_words(query))
     assert NAMES[max(ranks, key=ranks.__getitem__)] == name
 
 

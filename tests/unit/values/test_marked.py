@@ -11,18 +11,18 @@ from cryptography.hazmat.primitives.kdf.concatkdf import ConcatKDFHash
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.coordinator.state.key_rows import KeyRow, decode_row, encode_row
-from node.values.class_keys import ClassKeys, Erased, digests_of, part_of
-from node.values.marked import VALUE_MARK, Lock, locks_in, mask
+from node.coordinator.state.privacy.key_rows import KeyRow, decode_row, encode_row
+from node.language import codec
+from node.values.class_keys import ClassKeys, DataErased, derive_key_part, hash_subjects
+from node.values.classified_format import CLASSIFIED_VALUE_MARKER, KeyScope, key_scopes_in, mask
+from node.values.data_subjects import DIGEST_BYTES, SubjectInvalid, count_people, evaluate_subjects
+from node.values.encryption import DataKey, DecryptionFailed, TenantEncryptor
 from node.values.references import array_of
-from node.values.sealing import DataKey, SealBroken, Sealer
-from node.values.subjects import DIGEST_BYTES, SubjectInvalid, people_in, subjects_in
 from tests.transcripts import transcribed
-from workflow import codec
 
 TENANT, ROW, SEED = b"t" * 32, b"r" * 13, b"s" * 16
 KEYS = ClassKeys(TENANT, seeds={ROW: SEED})
-BOTH = Lock(ROW, ("hr-file", "personal"))
+BOTH = KeyScope(ROW, ("hr-file", "personal"))
 
 
 def masked(lock):
@@ -39,8 +39,8 @@ def masked(lock):
     ],
 )
 def test_a_name_is_the_same_however_it_is_typed(typed):
-    assert {digests_of(TENANT, [each]) for each in typed} == {digests_of(TENANT, typed[:1])}
-    assert digests_of(b"u" * 32, typed) != digests_of(TENANT, typed)
+    assert {hash_subjects(TENANT, [each]) for each in typed} == {hash_subjects(TENANT, typed[:1])}
+    assert hash_subjects(b"u" * 32, typed) != hash_subjects(TENANT, typed)
 
 
 def test_a_value_opens_by_the_standards_alone():
@@ -57,12 +57,12 @@ def test_a_value_opens_by_the_standards_alone():
     lock = b"\xff\xff\xff\xff\x15" + item + b"hr-file,1\0"
     key = derived(TENANT + b"".join(parts), b"thaiyyal marked" + lock)
 
-    value = KEYS.sealer(Lock(item, BOTH.classes)).seal(codec.encode("Ann"))
+    value = KEYS.encryptor(KeyScope(item, BOTH.classes)).encrypt(codec.encode("Ann"))
 
     head, _, sealed = value[6:].partition(lock)
     assert AESGCM(key).decrypt(sealed[:12], sealed[12:], head) == codec.encode("Ann")
     subject = hmac.digest(TENANT, b"thaiyyal subject\0ann@example.org", "sha256")
-    assert digests_of(TENANT, ["Ann@example.org"])[1:] == subject[: DIGEST_BYTES - 1]
+    assert hash_subjects(TENANT, ["Ann@example.org"])[1:] == subject[: DIGEST_BYTES - 1]
 
 
 @pytest.mark.parametrize("tenant", ["default", "acme"])
@@ -74,41 +74,46 @@ def test_a_row_of_keys_is_read_as_it_was_written(tenant, more):
 
 
 def test_names_of_one_kind_are_several_people():
-    assert people_in(digests_of(TENANT, ["ann@example.org", "c-17", "4711"])) == 1
-    assert people_in(digests_of(TENANT, ["ann@example.org", "bob@example.org", "c-17"])) == 2
+    assert count_people(hash_subjects(TENANT, ["ann@example.org", "c-17", "4711"])) == 1
+    assert count_people(hash_subjects(TENANT, ["ann@example.org", "bob@example.org", "c-17"])) == 2
 
 
 def test_an_input_that_is_left_out_names_nobody_and_a_wrong_field_is_an_error():
-    assert subjects_in(["inputs.a", "inputs.b.mail", "inputs.c"], {"inputs": {"a": [17.0, None, " "]}}) == [
-        "17"
-    ]
+    assert evaluate_subjects(
+        ["inputs.a", "inputs.b.mail", "inputs.c"], {"inputs": {"a": [17.0, None, " "]}}
+    ) == ["17"]
     with pytest.raises(SubjectInvalid, check=transcribed("item.mial")):
-        subjects_in(["item.mial"], {"item": {"mail": "ann@example.org"}})
+        evaluate_subjects(["item.mial"], {"item": {"mail": "ann@example.org"}})
 
 
 def test_a_value_needs_the_part_of_each_class_and_the_key_of_its_tenant():
-    sealed = array_of([KEYS.sealer(BOTH).seal(codec.encode("it")), codec.encode(1.0)])
-    parts = {name: part_of(SEED, name) for name in BOTH.classes}
-    assert locks_in(sealed) == {BOTH}
-    assert codec.decode(ClassKeys(TENANT, parts={ROW: parts}).open(sealed)) == ["it", 1.0]
+    sealed = array_of([KEYS.encryptor(BOTH).encrypt(codec.encode("it")), codec.encode(1.0)])
+    parts = {name: derive_key_part(SEED, name) for name in BOTH.classes}
+    assert key_scopes_in(sealed) == {BOTH}
+    assert codec.decode(ClassKeys(TENANT, parts={ROW: parts}).decrypt(sealed)) == ["it", 1.0]
     one = ClassKeys(TENANT, parts={ROW: {"personal": parts["personal"]}})
-    assert codec.decode(one.open(sealed, masked)) == ["[hr-file, personal]", 1.0]
-    with pytest.raises(Erased):
-        one.open(sealed)
+    assert codec.decode(one.decrypt(sealed, masked)) == ["[hr-file, personal]", 1.0]
+    with pytest.raises(DataErased):
+        one.decrypt(sealed)
     for wrong in ClassKeys(b"u" * 32, seeds={ROW: SEED}), ClassKeys(TENANT, seeds={ROW: bytes(16)}):
-        with pytest.raises(SealBroken, check=transcribed()):
-            wrong.open(sealed)
+        with pytest.raises(DecryptionFailed, check=transcribed()):
+            wrong.decrypt(sealed)
 
 
 def test_a_long_text_comes_back_whole_or_as_one_mask():
-    text, tenants = "a" + "ü€" * 300, Sealer([DataKey(bytes(4), TENANT)], bytes(4), bytes(12))
-    sealed = tenants.open_text(f"{tenants.seal_text(text)}{KEYS.sealer(BOTH).seal_text(text)}!")
-    assert KEYS.open_text(sealed) == f"{text}{text}!"
-    assert ClassKeys(TENANT).open_text(sealed, masked) == f"{text}[hr-file, personal]!"
+    text, tenants = "a" + "ü€" * 300, TenantEncryptor([DataKey(bytes(4), TENANT)], bytes(4), bytes(12))
+    sealed = tenants.decrypt_text(f"{tenants.encrypt_text(text)}{KEYS.encryptor(BOTH).encrypt_text(text)}!")
+    assert KEYS.decrypt_text(sealed) == f"{text}{text}!"
+    assert ClassKeys(TENANT).decrypt_text(sealed, masked) == f"{text}[hr-file, personal]!"
 
 
 @given(st.text(), st.binary())
 def test_what_only_looks_marked_stays_as_it_is(text, data):
     value = codec.encode(f"{text}⟦sealed:{'a' * 16}._____{data.hex()}⟧")
-    assert codec.decode(KEYS.open(value)) == codec.decode(value)
-    assert locks_in(b"\xc5" + (len(data) + 12).to_bytes(2, "big") + b"four" + VALUE_MARK + data) == set()
+    assert codec.decode(KEYS.decrypt(value)) == codec.decode(value)
+    assert (
+        key_scopes_in(
+            b"\xc5" + (len(data) + 12).to_bytes(2, "big") + b"four" + CLASSIFIED_VALUE_MARKER + data
+        )
+        == set()
+    )

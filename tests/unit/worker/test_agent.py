@@ -6,9 +6,10 @@ import asyncio
 import random
 
 from node.errors import Overloaded
+from node.language.messages import Task
 from node.worker.agent import WorkerAgent
-from node.worker.messages import Lost, TaskFrame, TaskOutcome
-from node.worker.session import (
+from node.worker.messages import AttemptLoss, TaskFrame, TaskOutcome
+from node.worker.task_protocol import (
     CancelAttempts,
     Heartbeat,
     HeartbeatTaken,
@@ -26,7 +27,6 @@ from node.worker.session import (
 from tests.sim.coordinator.virtual import run
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow.messages import Task
 
 INFO = WorkerInfo(address="w:1", api_address="w:2", role="worker", version="1", slots=2)
 
@@ -100,7 +100,7 @@ class Rig:
             rng=random.Random(1),
         )
         self.pool = Pool()
-        self.agent.use(self.pool)
+        self.agent.set_pool(self.pool)
 
     def sent(self, kind: type) -> list:
         return [message for _, message in self.links.frames if isinstance(message, kind)]
@@ -192,7 +192,7 @@ async def test_outcomes_go_out_in_numbered_batches_and_again_to_the_next_leader_
     rig.say(OutcomesTaken(1, [second.number]))  # the old leader has nothing to say any more
     assert rig.agent.stats()["outcomes_owed"] == 1
     rig.say(OutcomesTaken(2, [second.number]), "b")
-    await asyncio.wait_for(rig.agent.wait_nothing_owed(), 1)
+    await asyncio.wait_for(rig.agent.wait_all_acknowledged(), 1)
 
 
 @in_virtual_time
@@ -224,12 +224,12 @@ async def test_tasks_it_cannot_run_come_back_unstarted(rig):
     epoch = rig.join()
     rig.pool.full = True
     rig.say(Tasks(1, epoch, [frame("x")]))
-    rig.agent.use(None)
+    rig.agent.set_pool(None)
     rig.say(Tasks(1, epoch, [frame("y", "read")]))
     lost = [message.outcomes[0].lost for message in rig.sent(Outcomes)]
     assert lost == [
-        Lost("not_taken", "full", False, False),
-        Lost("not_taken", transcribed(), False, False),
+        AttemptLoss("not_taken", "full", False, False),
+        AttemptLoss("not_taken", transcribed(), False, False),
     ]
 
 
@@ -281,7 +281,7 @@ async def test_answered_heartbeats_keep_the_writes_running_and_an_answer_ends_be
         rig.answer()
     assert rig.pool.losses == []
     await asyncio.sleep(3)
-    assert rig.agent.is_alone
+    assert rig.agent.is_lease_expired
     rig.say(Tasks(1, epoch, [frame("x"), frame("y", "read")]))
     assert [taken.task.execution_id for taken in rig.pool.frames] == ["y"]
     assert rig.sent(Outcomes)[-1].outcomes[0].lost.reason == transcribed()
@@ -314,7 +314,7 @@ async def test_a_lease_ends_while_the_machine_sleeps(rig):
     epoch = rig.join()
     rig.pool.frames = [frame("x")]
     rig.slept_s += 60.0
-    assert rig.agent.is_alone
+    assert rig.agent.is_lease_expired
     rig.say(Tasks(1, epoch, [frame("y")]))
     assert [taken.task.execution_id for taken in rig.pool.frames] == ["x"], "nothing starts on the old lease"
     woke = asyncio.get_running_loop().time()

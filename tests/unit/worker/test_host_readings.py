@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 
-from thaiyyal.contract.plain import unpack
+from thaiyyal.contract.serialization import unpack
 from thaiyyal.contract.triggers import Event
 from thaiyyal.files import from_json
-from thaiyyal.host.readings import Reading
+from thaiyyal.host.trigger_readers import HostTriggerReader
 from thaiyyal.host.wire import message_values_max
 
 
@@ -25,7 +25,7 @@ async def sent(*values):
             yield Event(value)
 
     bodies = Bodies()
-    reading = asyncio.create_task(Reading(bodies, 1, 256).read(events(), has_positions=False))
+    reading = asyncio.create_task(HostTriggerReader(bodies, 1, 256).read(events(), has_positions=False))
     await asyncio.sleep(0)
     reading.cancel()
     await asyncio.wait([reading])

@@ -6,18 +6,18 @@ from contextlib import nullcontext
 
 import pytest
 
-from node.worker.hosts.reaching import Handle
-from node.worker.hosts.showing import Showing
-from node.worker.hosts.strays import Strays, strays_max
-from node.worker.hosts.terms import HostFailed, Opened
-from thaiyyal.contract.plain import pack
+from node.worker.hosts.connection_handle import ConnectionHandle
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+from node.worker.hosts.leak_detector import SecretLeakDetector, tracked_secrets_max
+from node.worker.hosts.output_filter import HostOutputFilter
+from thaiyyal.contract.serialization import pack
 
 LONG, SHORT = ("a.key", 'sixteen "letters'), ("a.password", "sesame")
 
 
 @pytest.mark.parametrize("before", range(8))
 def test_a_stray_is_found_wherever_it_begins_but_only_whole(before):
-    strays = Strays()
+    strays = SecretLeakDetector()
     strays.add("a", (LONG, SHORT))
     for part in (LONG, SHORT):
         text = "." * before + part[1]
@@ -26,7 +26,10 @@ def test_a_stray_is_found_wherever_it_begins_but_only_whole(before):
 
 
 def test_the_oldest_stray_makes_room():
-    strays, parts = Strays(), tuple(("a.key", f"{number:016}") for number in range(strays_max + 1))
+    strays, parts = (
+        SecretLeakDetector(),
+        tuple(("a.key", f"{number:016}") for number in range(tracked_secrets_max + 1)),
+    )
     strays.add("a", parts)
     assert strays.long_in(pack(parts[:2]), ()) == parts[1:2]
 
@@ -44,9 +47,13 @@ def test_the_oldest_stray_makes_room():
     ],
 )
 def test_a_position_is_refused_for_a_secret_unless_that_may_be_chance(password, position, is_refused):
-    handle = Handle(1, Opened("t", "b", "db", {"database": "postgres", "word": password}, ("word",)), None)
-    strays = Strays()
+    handle = ConnectionHandle(
+        1, DecryptedConnection("t", "b", "db", {"database": "postgres", "word": password}, ("word",)), None
+    )
+    strays = SecretLeakDetector()
     strays.add("a", (LONG,))
     strays.add("b", handle.hidden)
     with pytest.raises(HostFailed) if is_refused else nullcontext():
-        Showing(strays, None, handle, None).check_kept("a position", position, {"table": "all_orders"})
+        HostOutputFilter(strays, None, handle, None).check_storable(
+            "a position", position, {"table": "all_orders"}
+        )

@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 from multidict import CIMultiDict
 
-from node.worker.http_client import AiohttpClient, _checked_socket, _Exchange
-from workflow.steps.base import HttpFailed, HttpRequest, Settings
+from node.language.steps.base import HttpFailed, HttpRequest, Settings
+from node.worker.http_steps.client import AiohttpClient, _checked_socket, _Exchange
 
 LOCAL = Settings(allow_http=True, allow_localhost=True)
 STRICT = Settings(allow_http=True)

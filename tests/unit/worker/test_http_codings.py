@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from node.worker.http_codings import BodyUnreadable, Unpacker
+from node.worker.http_steps.content_codings import BodyUnreadable, ContentDecoder
 from tests.transcripts import transcribed
 
 TEXT = b"words " * 1000
@@ -22,7 +22,7 @@ DEFLATED = BARE.compress(TEXT) + BARE.flush()
 
 
 def unpack(coding: str, body: bytes, *, at_once: int = 1 << 20, room: int = 1 << 20) -> bytes:
-    unpacker = Unpacker(coding)
+    unpacker = ContentDecoder(coding)
     content = b""
     for start in range(0, len(body), at_once):
         content += unpacker.feed(body[start : start + at_once], room - len(content))
@@ -71,4 +71,4 @@ def test_what_is_no_gzip_is_refused() -> None:
 
 
 def test_a_small_body_with_much_in_it_is_unpacked_up_to_the_bound() -> None:
-    assert len(Unpacker("gzip").feed(gzip.compress(b"\0" * 10_000_000), 1000)) == 1001
+    assert len(ContentDecoder("gzip").feed(gzip.compress(b"\0" * 10_000_000), 1000)) == 1001

@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from node.worker.http_client import AiohttpClient
-from workflow.execute import Result, run_local_async
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import Services, Settings
-from workflow.values import from_json, to_json
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import LocalRunResult, run_local_async
+from node.language.steps.base import Services, Settings
+from node.language.values import from_json, to_json
+from node.worker.http_steps.client import AiohttpClient
 
 PNG = bytes.fromhex("89504e470d0a1a0a0000000d49484452") + bytes(range(256))
 SENT: dict[str, str] = {}
@@ -52,7 +52,7 @@ async def port() -> AsyncIterator[int]:
     await runner.cleanup()
 
 
-async def run(port: int, *steps: dict[str, Any], **inputs: Any) -> Result:
+async def run(port: int, *steps: dict[str, Any], **inputs: Any) -> LocalRunResult:
     """`http` steps one after the other; the address of each is below the service's."""
     nodes = [
         {
@@ -66,7 +66,7 @@ async def run(port: int, *steps: dict[str, Any], **inputs: Any) -> Result:
     return await run_here({"language": 2, "nodes": nodes, "edges": edges}, port=port, **inputs)
 
 
-async def run_here(workflow: Any, **inputs: Any) -> Result:
+async def run_here(workflow: Any, **inputs: Any) -> LocalRunResult:
     client = AiohttpClient()
     services = Services(
         Settings(allow_http=True, allow_localhost=True),

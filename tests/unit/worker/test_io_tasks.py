@@ -12,15 +12,15 @@ from typing import Any
 
 import pytest
 
-from node.worker.attempts import Outbox, RunningAttempt
-from node.worker.io_tasks import IoTasks
+from node.language.loading.loader import load
+from node.language.messages import SegmentResult
+from node.language.plan import compile_plan
 from node.worker.messages import RunnerSettings, SegmentKind, Task, ToStop
-from node.worker.page import LOOP_TICKET, PAGE_BYTES
-from node.worker.segments import LoadedPlan
+from node.worker.runtime.attempts import RunnerOutbox, RunningAttempt
+from node.worker.runtime.io_tasks import IoTasks
+from node.worker.runtime.segment_executor import LoadedPlan
+from node.worker.shared_page import LOOP_TICKET, PAGE_BYTES
 from tests.transcripts import transcribed
-from workflow.messages import SegmentResult
-from workflow.payload import load
-from workflow.plan import compile_plan
 
 DONE = SegmentResult({}, (), None, {})
 SETTINGS = RunnerSettings(0, (), (), {}, 0, 0, 0, 0, 0, 0.05, 1000, 1000)
@@ -30,7 +30,7 @@ WAIT_S = 10.0
 class Harness:
     """IoTasks with a segment per ticket; ends arrive in a queue."""
 
-    def __init__(self, outbox: Outbox) -> None:
+    def __init__(self, outbox: RunnerOutbox) -> None:
         self.segments: dict[int, Callable[[], Awaitable[SegmentResult]]] = {}
         self.ended: queue.SimpleQueue[tuple[int, Any, int]] = queue.SimpleQueue()
         self.stuck: queue.SimpleQueue[int] = queue.SimpleQueue()
@@ -94,7 +94,7 @@ class Harness:
 def harness() -> Iterator[Harness]:
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        harness = Harness(Outbox(ours))
+        harness = Harness(RunnerOutbox(ours))
         yield harness
         harness.close()
 

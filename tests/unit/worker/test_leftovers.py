@@ -9,7 +9,7 @@ import pytest
 
 TRIED = """
 import multiprocessing, os, subprocess, sys, time
-from node.worker.leftovers import Leftovers, _zombies, has_children
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper as Leftovers, _zombies, has_children
 
 leftovers = Leftovers()
 leftovers.know_subprocesses()
@@ -40,7 +40,7 @@ assert not has_children()
 BLOCKED = """
 import asyncio, os, sys, threading, time
 import uvloop
-from node.worker.leftovers import Leftovers, _zombies, has_children
+from node.worker.runtime.zombie_reaper import RunnerZombieReaper as Leftovers, _zombies, has_children
 
 leftovers = Leftovers()
 loop = uvloop.new_event_loop()

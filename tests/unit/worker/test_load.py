@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from node.worker.dispatch import Dispatch, SegmentProfile
-from node.worker.load import BusyTime, LoadMeter
+from node.worker.autoscaling.load import BusyTime, LoadMeter
 from node.worker.messages import SegmentKind, Task, TaskFrame
-from node.worker.supervisor import Runner
+from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
+from node.worker.supervision.supervisor import RunnerSlot
 
 IO_TASKS_MAX = 100
 _TASK = Task("x", 0, (), 1, b"plan", {}, None, None, None, None, "key", None)
@@ -15,12 +15,12 @@ _TASK = Task("x", 0, (), 1, b"plan", {}, None, None, None, None, "key", None)
 
 def dispatch(*, handed_at: float = 0.0, is_io: bool = False, cost_s: float = 0.001) -> Dispatch:
     profile = SegmentProfile(SegmentKind(is_io, "s", "t", 1, 2), cost_s * 1e6)
-    return Dispatch(TaskFrame(_TASK, "pure"), ("x", 0, (), 1), 1.0, profile, handed_at=handed_at)
+    return Dispatch(TaskFrame(_TASK, "pure"), ("x", 0, (), 1), 1.0, profile, assigned_at=handed_at)
 
 
-def runner(*tasks: Dispatch) -> Runner:
+def runner(*tasks: Dispatch) -> RunnerSlot:
     cpu = [task for task in tasks if not task.is_io]
-    return Runner(
+    return RunnerSlot(
         0,
         tasks=dict(enumerate(tasks)),
         cpu=len(cpu),
@@ -29,11 +29,11 @@ def runner(*tasks: Dispatch) -> Runner:
     )
 
 
-def steady(runners: list[Runner], *, wanted: bool = False, backlog: tuple[Dispatch, ...] = ()) -> float:
+def steady(runners: list[RunnerSlot], *, wanted: bool = False, backlog: tuple[Dispatch, ...] = ()) -> float:
     """What is read when it has been so for long."""
     meter = LoadMeter(0.0, IO_TASKS_MAX)
     for second in range(1, 30):
-        read = meter.wanted(second, runners, backlog) if wanted else meter.busy(second, runners)
+        read = meter.demand(second, runners, backlog) if wanted else meter.busy(second, runners)
     return round(read, 2)
 
 

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from node.worker.named_clients import ClientsInvalid, read_named_clients
+from node.language.steps.base import NamedClient
+from node.worker.http_steps.clients_file import HttpClientsFileInvalid, read_named_clients
 from tests.transcripts import Transcribed, transcribed
-from workflow.steps.base import NamedClient
 
 SECRET = "s3cret"
 
@@ -42,7 +42,7 @@ def test_headers_are_texts_or_come_from_the_environment(tmp_path: Path) -> None:
     ],
 )
 def test_a_wrong_file_is_refused_with_its_place(tmp_path: Path, content: Any, says: Transcribed) -> None:
-    with pytest.raises(ClientsInvalid) as refused:
+    with pytest.raises(HttpClientsFileInvalid) as refused:
         read(tmp_path, content)
     assert str(refused.value) == says
     assert SECRET not in str(refused.value)

@@ -6,26 +6,26 @@ import logging
 
 import pytest
 
-from node.worker.deliveries import log_to_logger
 from node.worker.messages import LogLine, SegmentKind
-from node.worker.outside_errors import outside_error
+from node.worker.scheduling.output_buffer import log_to_logger
+from node.worker.task_errors import make_task_error
 from tests.transcripts import transcribed
 
 
 def test_level_1_names_the_step_as_the_original_does_and_level_2_does_not():
     first, second = (
-        outside_error(SegmentKind(False, "it", "mine", 1, level), "timeout", "too long") for level in (1, 2)
+        make_task_error(SegmentKind(False, "it", "mine", 1, level), "timeout", "too long") for level in (1, 2)
     )
     assert (first.message, first.node) == ("error executing node it: too long", "it")
     assert (second.message, second.node) == ("too long", "it")
 
 
 def test_of_several_steps_none_is_blamed():
-    assert outside_error(SegmentKind(False, "it", "mine", 3, 2), "timeout", "too long").node is None
+    assert make_task_error(SegmentKind(False, "it", "mine", 3, 2), "timeout", "too long").node is None
 
 
 def test_an_error_before_the_plan_is_known_has_only_its_message():
-    error = outside_error(None, "cancelled", "the execution was cancelled", retryable=False)
+    error = make_task_error(None, "cancelled", "the execution was cancelled", retryable=False)
     assert (error.message, error.node, error.retryable) == (transcribed(), None, False)
 
 

@@ -7,19 +7,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.state.levels import LEVEL_0_23
-from node.features.marks.values import Resealer
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.features.privacy.classification.values import ValueReencryptor
+from node.language import codec
+from node.language.messages import StepError
 from node.values.class_keys import ClassKeys
-from node.values.error_texts import normal_text
-from node.values.marked import Lock, mask, with_masks
-from node.values.partial_masks import Part, PartialSealer, parts_max, status_parts
-from node.values.sealed import likeness
-from node.values.sealing import UNSEALED, DataKey, Sealer
+from node.values.classified_format import KeyScope, mask, mask_classified_text
+from node.values.encrypted_format import with_text_fingerprints
+from node.values.encryption import NO_ENCRYPTION, DataKey, TenantEncryptor
+from node.values.error_texts import normalize_error_text
+from node.values.partial_masks import MaskableTextPart, PartialEncryptor, parts_max, status_parts
 from tests.features.forks.world import flow, step
 from tests.property.workflow.marked_runs import CLINIC, ROW, TENANT_KEY, Run
 from tests.property.workflow.test_classes import keys_of
-from workflow import codec
-from workflow.messages import StepError
 
 EMAIL, IBAN = "ann@example.org", "DE02-1203-0000"
 MARKED = {
@@ -29,7 +29,7 @@ MARKED = {
 PAY = step("pay", "http", method="POST", url="https://bank.example/400", body="{{ inputs.iban }}")
 REFUSED = "POST https://bank.example/400 answered 400: [payment]"
 KEYS = ClassKeys(TENANT_KEY, seeds={ROW: b"seed"})
-PERSONAL = KEYS.sealer(Lock(ROW, ("personal",)))
+PERSONAL = KEYS.encryptor(KeyScope(ROW, ("personal",)))
 
 
 def run_of(steps: list[Any], *ways: str, email: str = EMAIL, **children: Any) -> Run:
@@ -43,7 +43,7 @@ def run_of(steps: list[Any], *ways: str, email: str = EMAIL, **children: Any) ->
 def question_of(run: Run, keys: ClassKeys) -> list[Any]:
     ask = next(done.result.wait.ask for done in run.done if done.result.wait and done.result.wait.ask)
     values = [ask.title or codec.encode(None), *ask.values]
-    return [codec.decode(keys.open(value, lambda lock: mask(lock.classes))) for value in values]
+    return [codec.decode(keys.decrypt(value, lambda lock: mask(lock.classes))) for value in values]
 
 
 def error_of(run: Run) -> StepError:
@@ -73,7 +73,7 @@ def test_each_part_of_a_question_has_its_own_classes() -> None:
 def test_a_text_is_masked_whole_until_all_nodes_are_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tests.property.workflow.marked_runs.LEVEL", LEVEL_0_23 - 1)
     run = run_of([step("no", "fail", message="Not {{ inputs.email }}")])
-    assert with_masks(error_of(run).message) == "[personal]"
+    assert mask_classified_text(error_of(run).message) == "[personal]"
 
 
 def test_a_long_title_is_truncated_as_without_masks() -> None:
@@ -86,7 +86,10 @@ def test_an_empty_personal_value_has_a_mask_and_a_question_has_no_hash_of_its_te
     ask = step("ask", "approval", text="<{{ slice(inputs.email, 0, 0) }}>{{ inputs.email }}", timeout="1s")
     runs = [run_of([ask], email=email) for email in (EMAIL, "bob@example.org")]
     assert question_of(runs[0], ClassKeys(TENANT_KEY))[1] == "<[personal]>[personal]"
-    assert len({likeness(codec.decode(run.done[0].result.wait.ask.values[0])) for run in runs}) == 1
+    assert (
+        len({with_text_fingerprints(codec.decode(run.done[0].result.wait.ask.values[0])) for run in runs})
+        == 1
+    )
 
 
 def test_a_reminder_quotes_the_title_with_its_masks() -> None:
@@ -94,7 +97,10 @@ def test_a_reminder_quotes_the_title_with_its_masks() -> None:
         step("ask", "approval", title="Pay {{ inputs.email }}?", timeout="3s", remind="2s"),
         step("nag", "fail", message="Still open: {{ item.title }}"),
     ]
-    assert with_masks(error_of(run_of(steps, "ask.remind>nag")).message) == "Still open: Pay [personal]?"
+    assert (
+        mask_classified_text(error_of(run_of(steps, "ask.remind>nag")).message)
+        == "Still open: Pay [personal]?"
+    )
 
 
 @pytest.mark.parametrize(
@@ -131,21 +137,21 @@ def test_a_reminder_quotes_the_title_with_its_masks() -> None:
     ],
 )
 def test_an_error_masks_only_personal_data(steps: list[Any], ways: list[str], masked: str) -> None:
-    assert with_masks(error_of(run_of(steps, *ways)).message) == masked
+    assert mask_classified_text(error_of(run_of(steps, *ways)).message) == masked
 
 
 def test_a_parent_shows_the_status_that_its_child_failed_with() -> None:
     call = step("call", "sub_workflow", workflow_id="child", inputs={"iban": "{{ inputs.iban }}"})
     run = run_of([call], child=flow([PAY]))
     assert error_of(run).node == "call"
-    assert with_masks(error_of(run).message).endswith(f" failed: {REFUSED}")
-    assert keys_of(run).open_text(error_of(run).message).endswith(f" answered 400: {IBAN}")
+    assert mask_classified_text(error_of(run).message).endswith(f" failed: {REFUSED}")
+    assert keys_of(run).decrypt_text(error_of(run).message).endswith(f" answered 400: {IBAN}")
 
 
 def test_a_class_on_a_sub_workflow_step_masks_the_readable_error_of_its_child() -> None:
     call = step("call", "sub_workflow", workflow_id="child", inputs={}) | {"class": "health"}
     run = run_of([call], child=flow([step("no", "fail", message="Diagnosis unknown")]))
-    assert (error_of(run).node, with_masks(error_of(run).message)) == ("call", "[health]")
+    assert (error_of(run).node, mask_classified_text(error_of(run).message)) == ("call", "[health]")
 
 
 @pytest.mark.parametrize(
@@ -172,31 +178,45 @@ def test_the_status_in_the_errors_of_other_steps_is_readable(code: str, message:
 @pytest.mark.parametrize(
     "parts",
     [
-        [Part("key hunter2 of "), Part("ann", PERSONAL)],
-        [Part("key [secret] of "), *[Part("", PERSONAL)] * parts_max, Part("ann", PERSONAL)],
+        [MaskableTextPart("key hunter2 of "), MaskableTextPart("ann", PERSONAL)],
+        [
+            MaskableTextPart("key [secret] of "),
+            *[MaskableTextPart("", PERSONAL)] * parts_max,
+            MaskableTextPart("ann", PERSONAL),
+        ],
     ],
 )
-def test_a_text_that_was_redacted_or_has_too_many_parts_is_masked_whole(parts: list[Part]) -> None:
-    sealed = PartialSealer(PERSONAL, UNSEALED, lambda _: parts).seal_text("key [secret] of ann")
-    assert (with_masks(sealed), KEYS.open_text(sealed)) == ("[personal]", "key [secret] of ann")
+def test_a_text_that_was_redacted_or_has_too_many_parts_is_masked_whole(
+    parts: list[MaskableTextPart],
+) -> None:
+    sealed = PartialEncryptor(PERSONAL, NO_ENCRYPTION, lambda _: parts).encrypt_text("key [secret] of ann")
+    assert (mask_classified_text(sealed), KEYS.decrypt_text(sealed)) == ("[personal]", "key [secret] of ann")
 
 
 def test_encryption_at_rest_covers_the_other_parts_and_retry_phrases_stay_visible() -> None:
-    tenants = Sealer([DataKey(b"key1", bytes(32))], b"key1", bytes(12))
-    sealer = PartialSealer(
-        PERSONAL, tenants, lambda _: [Part("no money, "), Part("ann", PERSONAL), Part(" is busy")]
+    tenants = TenantEncryptor([DataKey(b"key1", bytes(32))], b"key1", bytes(12))
+    sealer = PartialEncryptor(
+        PERSONAL,
+        tenants,
+        lambda _: [
+            MaskableTextPart("no money, "),
+            MaskableTextPart("ann", PERSONAL),
+            MaskableTextPart(" is busy"),
+        ],
     )
-    sealed = sealer.seal_text("no money, ann is busy", phrases=["busy", "other"], like=normal_text)
+    sealed = sealer.encrypt_text(
+        "no money, ann is busy", phrases=["busy", "other"], like=normalize_error_text
+    )
     assert ["money" in sealed, "busy" in sealed, "other" in sealed] == [False, True, False]
-    assert with_masks(tenants.open_text(sealed)) == "no money, [personal] is busy"
+    assert mask_classified_text(tenants.decrypt_text(sealed)) == "no money, [personal] is busy"
 
 
 @pytest.mark.parametrize("keys", [KEYS, ClassKeys(TENANT_KEY)], ids=["readable", "erased"])
 def test_reseal_encrypts_the_readable_parts_except_the_status(keys: ClassKeys) -> None:
-    resealer, wanted = Resealer(keys, ROW, None, None), ("personal",)
-    stored = "GET https://bank.example/4711 answered 503: " + PERSONAL.seal_text(EMAIL)
-    resealed = resealer.text(stored, wanted, "http_status")
-    assert with_masks(resealed) == "[personal] answered 503: [personal]"
+    resealer, wanted = ValueReencryptor(keys, ROW, None, None), ("personal",)
+    stored = "GET https://bank.example/4711 answered 503: " + PERSONAL.encrypt_text(EMAIL)
+    resealed = resealer.reencrypt_text(stored, wanted, "http_status")
+    assert mask_classified_text(resealed) == "[personal] answered 503: [personal]"
     assert resealed.endswith(stored.partition(": ")[2]), "The encrypted part stays as it is."
-    assert keys is not KEYS or resealer.text(resealed, wanted, "http_status") == resealed
-    assert b"4711" not in resealer._sealed(codec.encode(stored), wanted)
+    assert keys is not KEYS or resealer.reencrypt_text(resealed, wanted, "http_status") == resealed
+    assert b"4711" not in resealer._encrypt_value(codec.encode(stored), wanted)

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.worker.http_client import AiohttpClient
-from node.worker.proxies import Proxies, ProxyInvalid, read_proxies
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.language.steps.base import HttpFailed, HttpRequest, Settings
+from node.worker.http_steps.client import AiohttpClient
+from node.worker.http_steps.proxies import Proxies, ProxyInvalid, read_proxies
 from tests.http_proxy import Proxy, running_proxy
 from tests.transcripts import transcribed
-from workflow.steps.base import HttpFailed, HttpRequest, Settings
 
 PUBLIC = Settings(allow_http=True)
 LOCAL = Settings(allow_http=True, allow_localhost=True)
@@ -80,7 +80,7 @@ async def test_a_request_goes_through_the_proxy_as_it_was_written(proxy: Proxy) 
 
 
 async def test_https_goes_through_a_tunnel_and_its_certificate_is_checked(tmp_path: Path) -> None:
-    authority = Authority.found("c")
+    authority = CertificateAuthority.create("c")
     key, csr = make_key_and_csr("n1")
     (tmp_path / "key").write_bytes(key)
     (tmp_path / "cert").write_bytes(authority.sign(csr, "n1", role="voter", hosts=["shop.example"]))

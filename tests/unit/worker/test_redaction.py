@@ -13,13 +13,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.values.sealing import DataKey, Sealer
-from node.worker.access import Access
-from node.worker.redaction import Redactor
-from workflow import codec
-from workflow.messages import Ask, SegmentResult, Spawn, StepError, Wait
-from workflow.steps import uris
-from workflow.values import Bytes
+from node.language import codec
+from node.language.messages import ApprovalPrompt, SegmentResult, Spawn, StepError, Wait
+from node.language.steps import uris
+from node.language.values import Bytes
+from node.values.encryption import DataKey, TenantEncryptor
+from node.worker.data_protection.redaction import Redactor
+from node.worker.data_protection.task_access import TaskAccess
 
 SECRET = 'pä55/w"ord+&\n'
 
@@ -33,9 +33,9 @@ DISGUISES: dict[str, Callable[[str], str]] = {
     "a path in small letters": lambda text: re.sub(
         "%..", lambda found: found[0].lower(), urllib.parse.quote(text, safe="")
     ),
-    "a value in the path of a step's address": uris.segment,
-    "a value in its query": uris.field,
-    "a whole part of it": uris.sendable,
+    "a value in the path of a step's address": uris.encode_path_segment,
+    "a value in its query": uris.encode_query_component,
+    "a whole part of it": uris.encode_invalid_chars,
     "hexadecimal": lambda text: text.encode().hex(),
     "base64": lambda text: base64.b64encode(text.encode()).decode(),
     "base64 for URLs": lambda text: base64.urlsafe_b64encode(text.encode()).decode(),
@@ -60,18 +60,18 @@ def test_a_secret_is_found_in_its_disguises(disguise: str) -> None:
 
 def test_an_address_is_told_without_secrets_and_of_sealed_values_only_its_host() -> None:
     url = f"https://h:8/bot{urllib.parse.quote(SECRET, safe='')}/x?a=b"
-    assert Access(None, {"TOKEN": SECRET}).told_address(url) == "https://h:8/bot[secret TOKEN]/x?a=b"
-    sealer = Sealer([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
-    assert Access(sealer, {"TOKEN": SECRET}).told_address(url) == "https://h:8/sealed"
+    assert TaskAccess(None, {"TOKEN": SECRET}).url_for_trace(url) == "https://h:8/bot[secret TOKEN]/x?a=b"
+    sealer = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
+    assert TaskAccess(sealer, {"TOKEN": SECRET}).url_for_trace(url) == "https://h:8/sealed"
 
 
 def test_the_item_that_an_error_names_is_a_value() -> None:
     error = StepError("e", "m", "s", item=f'"{SECRET}"')
-    assert Access(None, {"TOKEN": SECRET}).closed_error(error, None).item == '"[secret TOKEN]"'
-    sealer = Sealer([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
-    sealed = Access(sealer, None).closed_error(error, None).item
+    assert TaskAccess(None, {"TOKEN": SECRET}).protect_error(error, None).item == '"[secret TOKEN]"'
+    sealer = TenantEncryptor([DataKey(b"key1", b"k" * 32)], b"key1", b"s" * 12)
+    sealed = TaskAccess(sealer, None).protect_error(error, None).item
     assert SECRET not in sealed
-    assert sealer.open_text(sealed) == error.item
+    assert sealer.decrypt_text(sealed) == error.item
 
 
 @given(st.binary(max_size=4), st.text(min_size=8, max_size=40), st.binary(max_size=4))
@@ -122,20 +122,20 @@ def test_a_file_leaves_without_the_secrets_in_it() -> None:
 def test_each_field_of_a_secret_is_taken_out_and_short_ones_wreck_nothing() -> None:
     key = "-----BEGIN KEY-----\nMIIEvQIBADANBgkqhkiG9w0BAQEFAASC\n-----END KEY-----"
     login = {"port": 5432, "ssl": True, "host": "localhost", "pin": 12345678, "more": [{"key": key}], "x": ""}
-    access = Access(None, {"db": login})
+    access = TaskAccess(None, {"db": login})
     assert access.redacted("5432 True local") == "5432 True local"
     assert access.redacted("localhost:12345678") == "[secret db.host]:[secret db.pin]"
     assert access.redacted(key.split("\n")[1]) == "[secret db.more.0.key]"
-    assert Access(None, {"port": "5432"}).redacted("at 5432") == "at 5432"
+    assert TaskAccess(None, {"port": "5432"}).redacted("at 5432") == "at 5432"
 
 
 def test_a_secret_that_a_step_asked_for_is_in_no_item_of_a_loop_and_in_no_question() -> None:
-    access = Access(None, None)
+    access = TaskAccess(None, None)
     access.hide("db", {"password": "of-the-database"})
     value = codec.encode({"it": "of-the-database"})
-    wait = Wait(0, "signal", name="of-the-database", data=value, ask=Ask(value, [value], ()))
+    wait = Wait(0, "signal", name="of-the-database", data=value, ask=ApprovalPrompt(value, [value], ()))
     result = SegmentResult({}, (), None, {}, wait=wait, spawn=Spawn(0, [value], 1, 0, value))
-    assert "of-the-database" not in repr(access.closed(result, None))
+    assert "of-the-database" not in repr(access.protect_result(result, None))
 
 
 def test_a_secret_is_not_left_in_the_patterns_that_python_keeps():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from node.worker.resizing import SHRINK_AFTER_S, follow_load, slot_bounds
+from node.worker.autoscaling.pool_resizer import SHRINK_AFTER_S, follow_load, slot_bounds
 from tests.sim.coordinator.virtual import run
 
 
@@ -12,7 +12,7 @@ class Pool:
     slots = 1
     load = 0.0
 
-    def wanted(self) -> float:
+    def demand(self) -> float:
         return self.load
 
     def resize(self, slots: int) -> None:

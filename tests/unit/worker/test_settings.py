@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from node.language.steps.base import Settings
 from node.worker.settings import WorkerSettings, language_settings_to_plain, slots_auto
-from workflow.steps.base import Settings
 
 
 def test_the_environment_of_a_runner_has_what_it_needs_and_no_secrets():

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-import workflow
-from node.worker.user_modules import import_user_module
-from node.worker.user_steps import StepTypesInvalid, load_step_types
+import raft
+from node.worker.python_steps.user_modules import import_user_module
+from node.worker.python_steps.user_steps import StepTypesInvalid, load_step_types
 
 ROOT = Path(__file__).parents[3]
 RECORDS_ITS_IMPORT = "import sys\nsys.imported_in_test.append(__file__)\n"
@@ -26,7 +26,7 @@ def imported(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "imported_in_test", files, raising=False)
     yield files
     for name in set(sys.modules) - before:
-        if name.startswith(("_user_", "shop_")):
+        if name.startswith(("_user_", "shop_", "workflow")):
             del sys.modules[name]
 
 
@@ -34,6 +34,7 @@ def imported(tmp_path, monkeypatch):
     ("module", "file"),
     [
         ("workflow", "workflow.py"),
+        ("raft", "raft.py"),
         ("cli", "cli/__init__.py"),
         ("node.steps", "node/steps.py"),
         ("json", "json.py"),
@@ -46,21 +47,21 @@ def test_the_file_in_the_working_directory_is_loaded_once(imported, tmp_path, mo
     import_user_module(module)
     import_user_module(module)
     assert imported == [str(tmp_path / file)]
-    assert sys.modules["workflow"] is workflow
+    assert sys.modules["raft"] is raft
     assert sys.path.index(str(tmp_path)) == len(sys.path) - 1, "child processes inherit this order"
 
 
 def test_a_module_of_the_product_is_loaded_despite_a_file_with_the_name_of_its_package(imported, monkeypatch):
     Path("cli.py").write_text(RECORDS_ITS_IMPORT)
-    for name in ("cli.exits", "cli"):  # A runner has not imported these.
+    for name in ("cli.common.exits", "cli.common", "cli"):  # A runner has not imported these.
         monkeypatch.delitem(sys.modules, importlib.import_module(name).__name__)
-    import_user_module("cli.exits")
+    import_user_module("cli.common.exits")
     assert imported == []
 
 
 def test_a_package_of_the_product_does_not_stand_in_for_a_missing_file(imported):
     with pytest.raises(StepTypesInvalid):
-        load_step_types(["workflow"])
+        load_step_types(["raft"])
 
 
 def test_no_child_process_runs_a_module_with_the_working_directory_on_its_import_path():

@@ -12,10 +12,24 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.checking import check_payload
-from node.worker.user_steps import (
+from node.coordinator.payload_validation import check_payload
+from node.language import codec
+from node.language.errors import StepFailed
+from node.language.messages import TRY_BITS, Task
+from node.language.steps.base import RunState, Services, Step
+from node.language.values import (
+    Bytes,
+    Int64,
+    JsonNumber,
+    MapSlice,
+    NilSlice,
+    SliceMap,
+    StringPtr,
+    StringSlice,
+)
+from node.worker.python_steps.user_steps import (
     BUILTIN_NAMES,
-    Context,
+    RunnerStepContext,
     StepTypesInvalid,
     adapt,
     current_attempt,
@@ -27,11 +41,6 @@ from tests.transcripts import Transcribed, transcribed
 from thaiyyal.files import File
 from thaiyyal.step_types import StepFailed as UserStepFailed
 from thaiyyal.step_types import describe
-from workflow import codec
-from workflow.errors import StepFailed
-from workflow.messages import TRY_BITS, Task
-from workflow.steps.base import RunState, Services, Step
-from workflow.values import Bytes, Int64, JsonNumber, MapSlice, NilSlice, SliceMap, StringPtr, StringSlice
 
 
 class AttemptOfTest:
@@ -164,7 +173,7 @@ def test_what_is_no_value_is_refused_with_its_place(returned: Any, text: Transcr
 
 
 def test_a_step_runs_with_its_inputs_data_and_context(attempt: AttemptOfTest):
-    def function(first: float, *, add: int, ctx: Context) -> Any:
+    def function(first: float, *, add: int, ctx: RunnerStepContext) -> Any:
         ctx.log("adding", add=add)
         ctx.heartbeat({"at": add})
         return {

@@ -14,25 +14,25 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.coordinator.run.write_errors import may_have_taken_effect
-from node.values.in_runner import PayloadLost
-from node.worker.access import NO_ACCESS, Access
-from node.worker.asks import Asks
-from node.worker.attempts import RunningAttempt
-from node.worker.hosts.in_runner import PackageCalls
-from node.worker.http_client import AiohttpClient
-from node.worker.messages import FromAsk, RunnerSettings, ToAnswer, ToCalls
-from node.worker.runner import _carriable, failed_result
-from node.worker.segments import Segments
-from node.worker.user_steps import adapt, current_attempt
+from node.coordinator.run.retries.write_errors import may_have_taken_effect
+from node.language import errors
+from node.language.messages import StepError, Task
+from node.language.steps.base import HttpFailed, HttpRequest, Services, Settings, Step
+from node.values.runner_payloads import PayloadLost
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.hosts.runner_calls import PackageCalls
+from node.worker.http_steps.client import AiohttpClient
+from node.worker.messages import FromBrokerRequest, RunnerSettings, ToCalls, ToResponse
+from node.worker.python_steps.user_steps import adapt, current_attempt
+from node.worker.runner import _sanitize_error, failed_result
+from node.worker.runtime.attempts import RunningAttempt
+from node.worker.runtime.broker_client import BrokerClient
+from node.worker.runtime.segment_executor import SegmentExecutor
 from thaiyyal import StepContext, StepFailed
-from thaiyyal.contract.plain import pack
+from thaiyyal.contract.serialization import pack
 from thaiyyal.host import wire
-from thaiyyal.host.line import failure_of
+from thaiyyal.host.channel import pack_failure
 from thaiyyal.step_types import describe
-from workflow import errors
-from workflow.messages import StepError, Task
-from workflow.steps.base import HttpFailed, HttpRequest, Services, Settings, Step
 
 LOCAL = Settings(allow_http=True, allow_localhost=True)
 
@@ -41,12 +41,14 @@ class RefusingNode:
     """An outbox whose node refuses every request for a secret."""
 
     def __init__(self) -> None:
-        self.asks = Asks(self.send)
+        self.broker_client = BrokerClient(self.send)
         self.sent: asyncio.Queue[Any] = asyncio.Queue()
 
     def send(self, message: Any) -> None:
-        if isinstance(message, FromAsk):
-            self.asks.answered(ToAnswer(message.number, "the store is down", "store_unavailable"))
+        if isinstance(message, FromBrokerRequest):
+            self.broker_client.on_response(
+                ToResponse(message.number, "the store is down", "store_unavailable")
+            )
         else:
             self.sent.put_nowait(message)
 
@@ -54,7 +56,9 @@ class RefusingNode:
         """Discard a log line."""
 
 
-def start(segments: Segments, step: dict[str, Any], node: Any, access: Access = NO_ACCESS) -> RunningAttempt:
+def start(
+    segments: SegmentExecutor, step: dict[str, Any], node: Any, access: TaskAccess = NO_ACCESS
+) -> RunningAttempt:
     """Start an attempt of a workflow whose only step has the ID `pay`."""
     definition = json.dumps({"language": 2, "nodes": [{"id": "pay", **step}], "edges": []}).encode()
     digest = hashlib.sha256(definition).digest()
@@ -65,7 +69,9 @@ def start(segments: Segments, step: dict[str, Any], node: Any, access: Access = 
     return attempt
 
 
-async def outcome(segments: Segments, step: dict[str, Any], access: Access = NO_ACCESS) -> tuple[str, bool]:
+async def outcome(
+    segments: SegmentExecutor, step: dict[str, Any], access: TaskAccess = NO_ACCESS
+) -> tuple[str, bool]:
     """Run the step. Return its error code, and whether the coordinator considers the write to be in doubt."""
     attempt = start(segments, step, RefusingNode(), access)
     try:
@@ -73,7 +79,7 @@ async def outcome(segments: Segments, step: dict[str, Any], access: Access = NO_
     except Exception as raised:
         result = failed_result(attempt, raised)
     assert result.error is not None
-    error = msgspec.msgpack.decode(msgspec.msgpack.encode(_carriable(result.error)), type=StepError)
+    error = msgspec.msgpack.decode(msgspec.msgpack.encode(_sanitize_error(result.error)), type=StepError)
     return error.code, may_have_taken_effect(error, "pay")
 
 
@@ -121,7 +127,7 @@ async def client() -> AsyncIterator[AiohttpClient]:
 async def test_only_a_refusal_or_an_unsent_request_proves_that_a_post_had_no_effect(
     client: AiohttpClient, url: str, code: str, in_doubt: bool
 ) -> None:
-    segments = Segments(Services(LOCAL, lambda: datetime.now(UTC), client))
+    segments = SegmentExecutor(Services(LOCAL, lambda: datetime.now(UTC), client))
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
@@ -143,8 +149,8 @@ async def test_a_failure_before_the_connection_is_not_in_doubt(
     assert not caught.value.in_doubt
 
 
-def with_step(function: Any, payloads: Any = None) -> Segments:
-    return Segments(Services(step_types={"mine": adapt(describe(function, name="mine"))}), payloads)
+def with_step(function: Any, payloads: Any = None) -> SegmentExecutor:
+    return SegmentExecutor(Services(step_types={"mine": adapt(describe(function, name="mine"))}), payloads)
 
 
 @pytest.mark.parametrize(
@@ -176,7 +182,7 @@ async def test_an_unhandled_error_of_the_context_is_not_a_refusal() -> None:
     def meter(*, ctx: StepContext) -> None:
         ctx.meter("payments", -1)
 
-    assert await outcome(with_step(read_secret), {"type": "mine"}, Access(None, None)) == (
+    assert await outcome(with_step(read_secret), {"type": "mine"}, TaskAccess(None, None)) == (
         "store_unavailable",
         True,
     )
@@ -188,7 +194,7 @@ async def test_a_redacted_error_code_is_not_a_refusal() -> None:
         raise StepFailed("no response", code="outcome_unknown")
 
     code, in_doubt = await outcome(
-        with_step(pay), {"type": "mine"}, Access(None, {"WORD": "outcome_unknown"})
+        with_step(pay), {"type": "mine"}, TaskAccess(None, {"WORD": "outcome_unknown"})
     )
     assert code != "outcome_unknown"
     assert in_doubt
@@ -224,7 +230,7 @@ async def test_the_error_of_a_package_is_classified_in_the_runner(
     step_type: str, error: Exception, asks: bool, in_doubt: bool
 ) -> None:
     node: Any = RefusingNode()
-    attempt = start(with_step(lambda: 1), {"type": "mine"}, node, Access(None, None))
+    attempt = start(with_step(lambda: 1), {"type": "mine"}, node, TaskAccess(None, None))
     attempt.loaded.hosted["pay"] = step_type, "first"
     calls = PackageCalls(node)
     call = asyncio.create_task(calls(Step("pay", step_type, None), []))
@@ -232,7 +238,7 @@ async def test_the_error_of_a_package_is_classified_in_the_runner(
     if asks:
         calls.receive(ToCalls([(1, wire.SAY, pack(["ask", 1, "secret", "RECEIPTS"]))]))
         await node.sent.get()
-    calls.receive(ToCalls([(1, wire.FAILED, failure_of(error))]))
+    calls.receive(ToCalls([(1, wire.FAILED, pack_failure(error))]))
     with pytest.raises(errors.StepFailed) as caught:
         await call
     failed = caught.value

@@ -11,29 +11,29 @@ import pytest
 
 from node.caller import Caller, acting_as
 from node.coordinator.engine import ExecutionView
+from node.language import codec
+from node.language.catalogue.functions import describe_functions
+from node.language.catalogue.steps import ENTRIES, GROUPS, describe_builtin_types
+from node.language.schema import workflow_schema
+from node.language.steps.base import HttpRequest, HttpResponse, Step, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.functions import FUNCTIONS
+from node.language.v2.step_types import SHAPES
+from node.language.values import from_json
 from tests.level2_rig import level2, results
-from workflow import codec
-from workflow.catalogue.functions import functions
-from workflow.catalogue.steps import ENTRIES, GROUPS, described_types
-from workflow.level2.functions import FUNCTIONS
-from workflow.level2.types import SHAPES
-from workflow.schema import workflow_schema
-from workflow.steps.base import HttpRequest, HttpResponse, Step, StepType
-from workflow.steps.registry import LEVEL1
-from workflow.values import from_json
 
 
 def test_the_arguments_of_each_function_are_named_as_it_takes_them() -> None:
-    described = {function.name: function for function in functions()}
+    described = {function.name: function for function in describe_functions()}
     for name, row in FUNCTIONS.items():
         names = re.split(r", (?![^(]*\))", described[name].arguments)
         least = sum(not one.endswith(("?", "…")) for one in names)
-        assert (least, None if "…" in names else len(names)) == (row.least, row.most), name
-        assert tuple(at for at, one in enumerate(names) if "=>" in one) == row.calls, name
+        assert (least, None if "…" in names else len(names)) == (row.arguments_min, row.arguments_max), name
+        assert tuple(at for at, one in enumerate(names) if "=>" in one) == row.lambda_positions, name
         assert (names.index("zone?") if "zone?" in names else None) == row.zone, name
 
 
-TYPES = {kind["name"]: kind for kind in described_types()}
+TYPES = {kind["name"]: kind for kind in describe_builtin_types()}
 AT_LEVELS = [(name, level) for name, kind in TYPES.items() for level in kind["levels"]]
 DOUBLES = {"id": "body", "type": "expression", "data": {"expression": "input * 2"}}
 SIGNALS = {
@@ -133,7 +133,7 @@ async def test_a_new_step_runs_as_it_begins_unless_it_has_to_be_told_whom_to_ask
 def test_the_notes_are_those_of_the_fields() -> None:
     for name, entry in ENTRIES.items():
         fields = {field.name for table in (LEVEL1, SHAPES) if name in table for field in table[name].fields}
-        assert {*entry.fields, *entry.at(1).fields} == fields, name
+        assert {*entry.fields, *entry.for_version(1).fields} == fields, name
 
 
 def test_every_field_of_a_step_says_what_it_is_and_what_it_takes() -> None:

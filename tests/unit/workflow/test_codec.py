@@ -7,10 +7,10 @@ from typing import Any
 import msgpack
 import pytest
 
+from node.language import codec
+from node.language.codec import CodecError, decode, encode
+from node.language.values import Bytes, SliceMap
 from tests.transcripts import transcribed
-from workflow import codec
-from workflow.codec import CodecError, decode, encode
-from workflow.values import Bytes, SliceMap
 
 
 def nested(depth: int) -> list[Any]:

@@ -9,15 +9,15 @@ import pytest
 
 from node.coordinator.compiler import language_compiler
 from node.errors import RequestInvalid
-from node.values.binding import bind_beside_references
-from node.values.references import Reference, object_of
+from node.language import codec
+from node.language.definition import ValidationIssue
+from node.language.inputs import describe_mismatch, read_field
+from node.language.loading.loader import load
+from node.language.runtime.executor import run_local
+from node.language.values import from_json
+from node.values.input_binding import bind_opaque_inputs
+from node.values.references import PayloadReference, object_of
 from tests.transcripts import Transcribed, transcribed
-from workflow import codec
-from workflow.definition import Problem
-from workflow.execute import run_local
-from workflow.inputs import read_field, refusal_of
-from workflow.payload import load
-from workflow.values import from_json
 
 SIZES = {"type": "string", "choices": ["S", "M"]}
 DATE, MOMENT = {"format": "date"}, {"type": "string", "format": "datetime"}
@@ -53,8 +53,8 @@ def declaring(field: dict[str, Any], language: int = 2) -> dict[str, Any]:
     ],
 )
 def test_a_value_is_judged_by_its_declaration(field: Any, value: Any, refusal: str | Transcribed) -> None:
-    problems: list[Problem] = []
-    assert refusal_of(read_field("x", field, "x", problems), from_json(value)) == refusal
+    problems: list[ValidationIssue] = []
+    assert describe_mismatch(read_field("x", field, "x", problems), from_json(value)) == refusal
     assert not problems
 
 
@@ -72,7 +72,7 @@ def test_a_value_is_judged_by_its_declaration(field: Any, value: Any, refusal: s
     ],
 )
 def test_every_fault_of_a_declaration_is_named(field: Any, paths: list[str]) -> None:
-    problems: list[Problem] = []
+    problems: list[ValidationIssue] = []
     read_field("x", field, "form.x", problems)
     assert [problem.path for problem in problems] == [f"form.x.{path}" for path in paths]
 
@@ -92,7 +92,7 @@ def test_at_level_1_inputs_with_these_keys_stay_what_the_original_ignored() -> N
 def test_a_value_that_the_leader_cannot_read_is_left_to_the_worker() -> None:
     bind = language_compiler()(json.dumps(declaring(SIZES)).encode()).bind
     assert bind is not None
-    given = object_of([(codec.encode("x"), Reference(b"a" * 32, 70_000, 0xDB).encoded())])
-    assert bind_beside_references(bind, given) == given
+    given = object_of([(codec.encode("x"), PayloadReference(b"a" * 32, 70_000, 0xDB).encoded())])
+    assert bind_opaque_inputs(bind, given) == given
     with pytest.raises(RequestInvalid, check=transcribed()):
-        bind_beside_references(bind, codec.encode({"x": ""}))
+        bind_opaque_inputs(bind, codec.encode({"x": ""}))

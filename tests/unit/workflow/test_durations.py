@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from node.language.durations import DurationInvalid, format_duration, parse_duration, parse_duration_or_days
 from tests.transcripts import Transcribed, transcribed
-from workflow.durations import DurationInvalid, format_duration, parse_duration, parse_duration_or_days
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from node.caller import Caller, acting_as
-from node.coordinator.checking import check_payload
+from node.coordinator.payload_validation import check_payload
+from node.language import codec
+from node.language.values import from_json
 from tests.level2_rig import level2, output
-from workflow import codec
-from workflow.values import from_json
 
 FOLDER = Path(__file__).parents[3] / "web" / "src" / "pages" / "editor" / "steps" / "examples"
 GIVES = {

@@ -10,18 +10,18 @@ from typing import Any
 
 import pytest
 
+from node.language import codec
+from node.language.analysis.references import ReferenceFinder
+from node.language.definition import Definition
+from node.language.errors import StepFailed
+from node.language.graph import CYCLE_TEXT, GraphInvalid, check_graph, is_satisfied
+from node.language.loading.loader import load
+from node.language.messages import Task
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_local, run_local_async, run_segment, run_segment_now
+from node.language.steps.base import RunState, Services, Settings, StepType, Suspend
+from node.language.steps.registry import LEVEL1
 from tests.transcripts import transcribed
-from workflow import codec
-from workflow.definition import Definition
-from workflow.errors import StepFailed
-from workflow.execute import run_local, run_local_async, run_segment, run_segment_now
-from workflow.graph import CYCLE_TEXT, GraphInvalid, check_graph, is_satisfied
-from workflow.messages import Task
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.references import ReferenceFinder
-from workflow.steps.base import RunState, Services, Settings, StepType, Suspend
-from workflow.steps.registry import LEVEL1
 
 
 def node(step_id: str, kind: str = "number", policy: Any = None, **data: Any) -> dict[str, Any]:

@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.transcripts import transcribed
-from workflow.expressions import (
+from node.language.expressions import (
     EngineCrash,
     EvalContext,
     EvalError,
@@ -21,8 +20,9 @@ from workflow.expressions import (
     parts,
     simple_condition,
 )
-from workflow.expressions.functions import ceil, floor, modulo, power, round_half_away
-from workflow.values import MapSlice
+from node.language.expressions.functions import ceil, floor, modulo, power, round_half_away
+from node.language.values import MapSlice
+from tests.transcripts import transcribed
 
 
 def context(value: Any = None, **variables: Any) -> EvalContext:

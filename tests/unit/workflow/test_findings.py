@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
+from node.language.analysis.lint import lint_workflow
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_local
+from node.language.steps.base import StepParameters, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.lint.checks import _FIELD_PRECEDENCE
+from node.language.v2.step_types import SHAPES
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.definition import LoadError
-from workflow.execute import run_local
-from workflow.findings import findings
-from workflow.level2.findings import _FIRST_COUNTS
-from workflow.level2.types import SHAPES
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import Parameters, StepType
-from workflow.steps.registry import LEVEL1
 
 # Warnings have no codes. Tests below also assert that these phrases occur, so rewording one makes them fail.
 NEVER_RUNS = "never runs"
@@ -26,7 +26,7 @@ FAILS = " fails: "
 
 
 def warnings(payload: Any) -> dict[str, str]:
-    return {found.path: found.message for found in findings(compile_plan(load(payload)))}
+    return {found.path: found.message for found in lint_workflow(compile_plan(load(payload)))}
 
 
 def node(step_id: str, kind: str, **data: Any) -> dict[str, Any]:
@@ -48,7 +48,7 @@ def test_no_step_that_ran_in_the_original_is_said_never_to_run_or_to_fail(family
             continue
         ran = (case.expect.get("node_results") or {}).keys()
         ids = {f"nodes[{step.step.index}]": step.id for step in plan.steps}
-        for found in findings(plan):
+        for found in lint_workflow(plan):
             if NEVER_RUNS in found.message or FAILS in found.message:
                 assert ids[found.path] not in ran, case.id
 
@@ -164,11 +164,11 @@ def test_a_step_that_takes_all_inputs_has_changed_with_any_dead_port() -> None:
 
 @pytest.mark.parametrize(("inputs", "changed"), [("none", False), ("first", False), ("all", True)])
 def test_of_python_steps_those_have_changed_that_get_other_inputs(inputs: str, changed: bool) -> None:
-    takes = Parameters(inputs, "", True, (), False)
+    takes = StepParameters(inputs, "", True, (), False)
     own = StepType("own", (), "pure", lambda *_: None, needs_data=False, parameters=takes)
     both = [edge("boss", "s", "rejected"), edge("boss", "s", "approved")]
     payload = json.dumps(level2([node("boss", "approval"), node("s", "own")], *both))
-    found = findings(compile_plan(load(payload, registry={**LEVEL1, "own": own})))
+    found = lint_workflow(compile_plan(load(payload, registry={**LEVEL1, "own": own})))
     assert ["version 0.1" in problem.message for problem in found] == [True] * changed
 
 
@@ -207,7 +207,9 @@ def test_a_step_without_an_edge_is_said_to_fail_exactly_if_it_does(level: int, k
     data = {name: FIELDS[name] for name in names if name in FIELDS}
     plan = compile_plan(load({"language": level, "nodes": [node("s", kind, **data)]}))
     error = run_local(plan).error
-    assert [found.path for found in findings(plan) if FAILS in found.message] == ["nodes[0]"] * bool(error)
+    assert [found.path for found in lint_workflow(plan) if FAILS in found.message] == ["nodes[0]"] * bool(
+        error
+    )
 
 
 def test_an_operation_takes_exactly_two_inputs() -> None:
@@ -424,7 +426,7 @@ def test_a_name_with_a_hyphen_that_is_read_as_a_difference(expression: str, name
         assert f'{root}["{word}"]' in found
 
 
-@pytest.mark.parametrize("kind", sorted(_FIRST_COUNTS))
+@pytest.mark.parametrize("kind", sorted(_FIELD_PRECEDENCE))
 def test_the_field_that_is_said_to_decide_does(kind: str) -> None:
     """With all of them there, the step does as with the first alone."""
     values = {
@@ -433,7 +435,7 @@ def test_the_field_that_is_said_to_decide_does(kind: str) -> None:
         "context_value": 2, "until": 0, "duration": "1h",
     }  # fmt: skip
     given = {"a": 2.0, "b": 1.0} if kind == "extract" else [{"a": 2.0, "b": 1.0}, {"a": 5.0, "b": 1.0}]
-    first, *others = _FIRST_COUNTS[kind]
+    first, *others = _FIELD_PRECEDENCE[kind]
     more = {"context_value": 2} if "context_name" in others else {}
     alone = run_step(kind, {first: values[first]} | more, given)
     both = run_step(kind, {name: values[name] for name in (first, *others)} | more, given)
@@ -456,7 +458,7 @@ def test_two_steps_on_one_key_of_the_cache_without_a_path() -> None:
 
 def test_warnings_are_bounded_and_come_quickly() -> None:
     nodes = [node(f"n{at}", "sort", feild="x") for at in range(3000)]
-    assert len(findings(compile_plan(load(json.dumps({"nodes": nodes}))))) == 100
+    assert len(lint_workflow(compile_plan(load(json.dumps({"nodes": nodes}))))) == 100
 
 
 @pytest.mark.parametrize(

@@ -9,18 +9,23 @@ from typing import Any
 import pytest
 from jsonschema import Draft202012Validator
 
-from node.coordinator.checking import check_payload
-from node.coordinator.compiler import needs_of
+from node.coordinator.compiler import feature_requirements_of
+from node.coordinator.payload_validation import check_payload
+from node.language.analysis.lint import lint_workflow
+from node.language.analysis.renamer import with_inputs_renamed
+from node.language.classification.changes import describe_classification_changes
+from node.language.classification.propagation import (
+    COMPUTED,
+    ClassifiedDataExit,
+    classified_flow_of,
+    validate_classification,
+)
+from node.language.classification.reads import NO_READS, ReadSet, flows_of
+from node.language.loading.loader import LoadError, load
+from node.language.messages import WorkflowClassification
+from node.language.plan import Plan, compile_plan
+from node.language.schema import workflow_schema
 from tests.transcripts import Transcribed, transcribed
-from workflow.classes.changes import changes_of_marks
-from workflow.classes.reads import NOTHING, Reads, flows_of
-from workflow.classes.way import COMPUTED, Exit, checked_marks, way_of
-from workflow.findings import findings
-from workflow.messages import Marks
-from workflow.payload import LoadError, load
-from workflow.plan import Plan, compile_plan
-from workflow.renaming import with_inputs_renamed
-from workflow.schema import workflow_schema
 
 Json = dict[str, Any]
 PERSONAL, PAYMENT, HEALTH = ("personal",), ("payment",), ("health",)
@@ -49,7 +54,7 @@ def planned(*nodes: Json, **top: Any) -> Plan:
 
 
 def warned(*nodes: Json, **top: Any) -> dict[str, str]:
-    return {found.path: found.message for found in findings(planned(*nodes, **top))}
+    return {found.path: found.message for found in lint_workflow(planned(*nodes, **top))}
 
 
 def test_the_coordinator_is_told_the_marks_and_needs_level_8() -> None:
@@ -64,19 +69,19 @@ def test_the_coordinator_is_told_the_marks_and_needs_level_8() -> None:
     )
     Draft202012Validator(workflow_schema()).validate(payload)
     plan = compile_plan(load(payload))
-    assert plan.control().marks == Marks(
+    assert plan.control().marks == WorkflowClassification(
         tuple(payload["subject"]),
         {"email": PERSONAL, "iban": PAYMENT},
         {"each": PERSONAL, "pay": HEALTH, "ping": HEALTH},
         {"pay": "api.bank.example"},
     )
-    assert [need.level for need in needs_of(plan.definition, plan.control())] == [8]
+    assert [need.level for need in feature_requirements_of(plan.definition, plan.control())] == [8]
 
 
 def test_items_that_have_a_class_do_not_become_personal() -> None:
     loop = step("each", "for_each", items=IBAN) | {"subject": "item"}
     flow = flows_of(planned(loop, computes("a", "1"), edges="each>a>item", **MARKED))[0]
-    assert (flow.own, flow.subjects) == ((), ("item",))
+    assert (flow.introduced_classes, flow.subjects) == ((), ("item",))
 
 
 @pytest.mark.parametrize(
@@ -105,7 +110,7 @@ def test_a_wrong_mark_is_refused(more: Json, said: Transcribed) -> None:
 
 def test_marks_at_their_limits_load() -> None:
     plan = planned(subject=["inputs.a"] * 16, inputs={"a": {"class": [*"abcdefg", "x" * 32]}})
-    assert len(way_of(plan, None).classes) == 8
+    assert len(classified_flow_of(plan, None).classes) == 8
 
 
 @pytest.mark.parametrize(
@@ -115,14 +120,14 @@ def test_an_editors_keys_of_these_names_change_nothing(given: Any) -> None:
     payload = workflow(computes("a", "1", given) | {"subject": given}, subject=given)
     plan = compile_plan(load(payload))
     assert plan.hash == hashlib.sha256(json.dumps(payload, separators=(",", ":")).encode()).digest()
-    assert (plan.marks, needs_of(plan.definition, plan.control())) == (None, ())
-    assert [found.path for found in findings(plan)] == ["subject", "nodes[0].class", "nodes[0].subject"]
+    assert (plan.classification, feature_requirements_of(plan.definition, plan.control())) == (None, ())
+    assert [found.path for found in lint_workflow(plan)] == ["subject", "nodes[0].class", "nodes[0].subject"]
 
 
 @pytest.mark.parametrize("subject", ["inputs.email", "lower(inputs.email"])
 def test_a_wrong_mark_that_an_earlier_release_has_stored_loads_and_is_not_valid(subject: str) -> None:
     payload = workflow(computes("a", "1", "Health"), subject=subject)
-    assert load(payload).written.wrong
+    assert load(payload).classification.problems
     report = check_payload(json.dumps(payload))
     assert (report.valid, report.problems[-1].path) == (False, "nodes[0].class")
 
@@ -133,8 +138,8 @@ def test_validate_says_that_a_class_of_a_step_alone_may_be_an_editors() -> None:
 
 def test_level_1_passes_marks_over_and_says_where_they_go() -> None:
     plan = planned(step("a", "number", "health", value=1), language=1, **MARKED)
-    assert (plan.marks, plan.definition.inputs) == (None, {})
-    told = [found.path for found in findings(plan) if "data mark" in found.message]
+    assert (plan.classification, plan.definition.inputs) == (None, {})
+    told = [found.path for found in lint_workflow(plan) if "data mark" in found.message]
     assert told == ["subject", "inputs.iban.class", "nodes[0].class"]
 
 
@@ -154,12 +159,12 @@ def test_level_1_passes_marks_over_and_says_where_they_go() -> None:
 )
 def test_a_result_has_the_classes_of_what_its_expression_can_see(text: str, classes: Any) -> None:
     plan = planned(computes("a", "1", "health"), computes("b", text), edges="a>b", **MARKED)
-    assert way_of(plan, None).results["b"] == classes
+    assert classified_flow_of(plan, None).results["b"] == classes
 
 
 def test_a_step_lets_go_of_its_result_and_not_of_its_failure() -> None:
     nodes = computes("a", "inputs.iban", "none"), computes("ok", "input"), computes("bad", "input")
-    way = way_of(planned(*nodes, edges="a>ok a>bad>error", **MARKED), None)
+    way = classified_flow_of(planned(*nodes, edges="a>ok a>bad>error", **MARKED), None)
     assert (way.results, way.seen["a"], way.letting_go) == (
         {"a": (), "ok": (), "bad": PAYMENT},
         PAYMENT,
@@ -179,7 +184,7 @@ def test_what_comes_back_from_a_body(loop: Json, port: str, of_loop: Any, of_ite
     plan = planned(
         loop, computes("a", "item"), computes("b", "1", "health"), edges=f"l>a>{port} a>b", **MARKED
     )
-    assert way_of(plan, None).results == {"l": of_loop, "a": of_item, "b": HEALTH}
+    assert classified_flow_of(plan, None).results == {"l": of_loop, "a": of_item, "b": HEALTH}
 
 
 @pytest.mark.parametrize(
@@ -199,14 +204,14 @@ def test_what_comes_back_from_a_body(loop: Json, port: str, of_loop: Any, of_ite
 )
 def test_the_shared_state_hands_classes_on(writer: Json, reader: Json) -> None:
     plan = planned(computes("a", "1", "health"), writer, computes("b", "1"), reader, edges="a>w w>b b>r")
-    way = way_of(plan, None)
+    way = classified_flow_of(plan, None)
     assert (way.results["b"], way.results["r"], way.state) == ((), HEALTH, HEALTH)
 
 
 def test_the_parts_of_a_question_read_less_than_it() -> None:
     (flow,) = flows_of(planned(step("ask", "approval", title="Pay?", show={"to": IBAN, "fee": 1})))
-    plain = dict.fromkeys(("name", "title", "text", "approvers", "escalate", "show.fee"), NOTHING)
-    assert flow.parts == plain | {"show.to": Reads(frozenset({"iban"}))}
+    plain = dict.fromkeys(("name", "title", "text", "approvers", "escalate", "show.fee"), NO_READS)
+    assert flow.parts == plain | {"show.to": ReadSet(frozenset({"iban"}))}
 
 
 @pytest.mark.parametrize(
@@ -219,17 +224,19 @@ def test_the_parts_of_a_question_read_less_than_it() -> None:
     ],
 )
 def test_the_way_tells_where_a_class_leaves(node: Json, kind: Any, to: str) -> None:
-    assert way_of(planned(node, **MARKED), None).exits == (Exit("a", kind, to, PAYMENT),)
+    assert classified_flow_of(planned(node, **MARKED), None).exits == (
+        ClassifiedDataExit("a", kind, to, PAYMENT),
+    )
 
 
 def test_kept_marks_go_through_level_1() -> None:
-    marks = checked_marks(["context.email"], {"bank no": "payment"}, {})
+    marks = validate_classification(["context.email"], {"bank no": "payment"}, {})
     texts = {"a": "context.email", "b": "context.bank no", "c": "context.emails"}
     plan = planned(*[computes(*each) for each in texts.items()], language=1)
-    assert way_of(plan, marks).results == {"a": PERSONAL, "b": PAYMENT, "c": ()}
-    assert checked_marks(["values(context)"], {}, {}).inputs == {"*": PERSONAL}
+    assert classified_flow_of(plan, marks).results == {"a": PERSONAL, "b": PAYMENT, "c": ()}
+    assert validate_classification(["values(context)"], {}, {}).inputs == {"*": PERSONAL}
     with pytest.raises(LoadError) as refused:
-        checked_marks(["email"], {"a": "A"}, {"b": "none"})
+        validate_classification(["email"], {"a": "A"}, {"b": "none"})
     assert [each.path for each in refused.value.problems] == ["subject[0]", "inputs.a.class", "steps.b.class"]
 
 
@@ -268,10 +275,14 @@ def test_changes_of_marks_are_told_with_steps_that_let_go_first() -> None:
     after = workflow(
         computes("b", "input", "none"), computes("a", "input", ["none"]), subject=["inputs.email"]
     )
-    assert [line.partition(";")[0] for line in changes_of_marks(before, after)] == [
+    assert [line.partition(";")[0] for line in describe_classification_changes(before, after)] == [
         transcribed("b"),
         transcribed('-> "none"'),
         transcribed("iban", '"payment" ->'),
     ]
-    assert changes_of_marks(before, before) == changes_of_marks(None, {"language": 2, "nodes": [7]}) == []
-    assert len(changes_of_marks(before, before | {"language": 1})) == 3
+    assert (
+        describe_classification_changes(before, before)
+        == describe_classification_changes(None, {"language": 2, "nodes": [7]})
+        == []
+    )
+    assert len(describe_classification_changes(before, before | {"language": 1})) == 3

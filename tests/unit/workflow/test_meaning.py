@@ -4,12 +4,18 @@ import json
 
 import pytest
 
+from node.language.versions.calls import (
+    InputChanges,
+    SubWorkflowCall,
+    describe_breakage,
+    find_sub_workflow_calls,
+    input_changes,
+)
+from node.language.versions.difference import diff_definitions
+from node.language.versions.fingerprint import definition_fingerprint, parse_definition_json
+from node.language.versions.layout import parse_tree
 from tests.transcripts import transcribed
-from thaiyyal.names import split_name
-from workflow.versions.calls import Call, InputChanges, calls_in, input_changes, why_broken
-from workflow.versions.difference import difference
-from workflow.versions.layout import tree_of
-from workflow.versions.meaning import meaning_of, parsed
+from thaiyyal.api.workflows.names import split_name
 
 BASE = (
     '{"nodes":[{"id":"a","data":{"value":1.5,"n":9007199254740993}}],"edges":[{"source":"a","target":"b"}]}'
@@ -26,7 +32,7 @@ BASE = (
     ],
 )
 def test_drawing_and_order_of_keys_mean_nothing(old, new):
-    assert meaning_of(BASE.replace(old, new)) == meaning_of(BASE)
+    assert definition_fingerprint(BASE.replace(old, new)) == definition_fingerprint(BASE)
 
 
 @pytest.mark.parametrize(
@@ -41,16 +47,16 @@ def test_drawing_and_order_of_keys_mean_nothing(old, new):
     ],
 )
 def test_what_the_engine_reads_makes_another_version(old, new):
-    assert meaning_of(BASE.replace(old, new)) != meaning_of(BASE)
+    assert definition_fingerprint(BASE.replace(old, new)) != definition_fingerprint(BASE)
 
 
 def test_keys_of_which_the_last_one_wins_keep_their_order():
-    assert meaning_of('{"a":1,"A":2}') != meaning_of('{"A":2,"a":1}')
+    assert definition_fingerprint('{"a":1,"A":2}') != definition_fingerprint('{"A":2,"a":1}')
 
 
 def test_the_hash_is_that_of_the_sorted_text_as_versions_have_stored_it():
     # printf '{"a":[true,null],"b":"\\u00e9"}' | sha256sum
-    assert meaning_of('{"b":"é","a":[true,null]}').hex()[:16] == "d4489cd1ca7141a7"
+    assert definition_fingerprint('{"b":"é","a":[true,null]}').hex()[:16] == "d4489cd1ca7141a7"
 
 
 def test_calls_are_found_with_their_versions_and_what_they_give():
@@ -63,12 +69,12 @@ def test_calls_are_found_with_their_versions_and_what_they_give():
     nodes = [{"id": id, "type": "sub_workflow", "data": data} for id, data in steps.items()]
     tree = {"nodes": [*nodes, 7], "edges": [{"source": "plain", "target": "fed"}]}
     assert (
-        calls_in(tree)
-        == calls_in(parsed(json.dumps(tree)))
+        find_sub_workflow_calls(tree)
+        == find_sub_workflow_calls(parse_definition_json(json.dumps(tree)))
         == [
-            Call("plain", "tax", None, frozenset({"net"})),
-            Call("pinned", "tax", 3, frozenset()),
-            Call("fed", "tax", "staging", None),
+            SubWorkflowCall("plain", "tax", None, frozenset({"net"})),
+            SubWorkflowCall("pinned", "tax", 3, frozenset()),
+            SubWorkflowCall("fed", "tax", "staging", None),
         ]
     )
 
@@ -79,8 +85,10 @@ def test_an_input_is_newly_required_when_it_loses_its_default():
     after = {"inputs": {"a": needed, "b": needed, "d": {**needed, "default": None}}}
     changes = input_changes(before, after)
     assert changes == InputChanges(("b",), ("c",))
-    assert why_broken(Call("s", "w", None, frozenset("ab")), changes) == ""
-    assert why_broken(Call("s", "w", None, frozenset("ac")), changes) == transcribed("b", "c")
+    assert describe_breakage(SubWorkflowCall("s", "w", None, frozenset("ab")), changes) == ""
+    assert describe_breakage(SubWorkflowCall("s", "w", None, frozenset("ac")), changes) == transcribed(
+        "b", "c"
+    )
 
 
 @pytest.mark.parametrize(
@@ -115,5 +123,5 @@ def test_keys_keep_their_order_where_they_become_columns(writes, counts):
         (('"id":"row"', '"type":"set"'), []),
     ]:
         other = base.replace(",".join(pair), ",".join(reversed(pair)))
-        assert (meaning_of(base) != meaning_of(other)) == bool(fields)
-        assert [each.field for each in difference(tree_of(base), tree_of(other))] == fields
+        assert (definition_fingerprint(base) != definition_fingerprint(other)) == bool(fields)
+        assert [each.field for each in diff_definitions(parse_tree(base), parse_tree(other))] == fields

@@ -9,21 +9,28 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from node.language.loading.source import read_source
+from node.language.versions.difference import (
+    ABSENT,
+    Tree,
+    diff_definitions,
+    edges_of,
+    steps_of,
+    summarize_changes,
+)
+from node.language.versions.fingerprint import definition_fingerprint
+from node.language.versions.layout import as_json, format_json_like, parse_tree
+from node.language.versions.three_way_merge import merge_definitions
+from node.language.versions.yaml_layout import as_yaml, merge_yaml_text
 from tests.node_process import ROOT
 from tests.transcripts import Transcribed, transcribed
-from workflow.source import read_source
-from workflow.versions.difference import ABSENT, Tree, difference, edges_of, steps_of, summary
-from workflow.versions.layout import as_json, json_like, tree_of
-from workflow.versions.meaning import meaning_of
-from workflow.versions.merging import merged
-from workflow.versions.yaml_layout import as_yaml, merged_yaml
 
 
 def flow(steps: str, edges: str = "", top: Tree | None = None, **fields: Tree) -> Any:
     """`flow("ab", "ab", b={...})`: a letter is a step."""
     nodes = [{"id": id, "type": "expression", **fields.get(id, {})} for id in steps]
     lines = [{"source": edge[0], "target": edge[1]} for edge in edges.split()]
-    return tree_of(json.dumps({"language": 2, "nodes": nodes, "edges": lines, **(top or {})}))
+    return parse_tree(json.dumps({"language": 2, "nodes": nodes, "edges": lines, **(top or {})}))
 
 
 def says(expression: Any, **more: Any) -> Tree:
@@ -31,14 +38,14 @@ def says(expression: Any, **more: Any) -> Tree:
 
 
 def clean(base: Tree, ours: Tree, theirs: Tree) -> Tree:
-    tree, conflicts = merged(base, ours, theirs)
+    tree, conflicts = merge_definitions(base, ours, theirs)
     assert conflicts == []
     return tree
 
 
 def test_a_difference_names_steps_fields_and_edges_and_not_the_drawing() -> None:
     before = flow("abc", "ab bc", a=says(1), b={"position": {"x": 1}})
-    changes = difference(before, flow("abd", "ab bd", a=says(True, width=None)))
+    changes = diff_definitions(before, flow("abd", "ab bd", a=says(True, width=None)))
     assert [(each.kind, each.name, each.field) for each in changes] == [
         ("changed", "a", "data.expression"),
         ("added", "a", "data.width"),
@@ -47,11 +54,11 @@ def test_a_difference_names_steps_fields_and_edges_and_not_the_drawing() -> None
         ("added", "b -> d", ""),
         ("removed", "b -> c", ""),
     ]
-    assert summary(changes).startswith("2 fields changed, 1 step added")
+    assert summarize_changes(changes).startswith("2 fields changed, 1 step added")
 
 
 def test_swapped_operands_are_a_difference() -> None:
-    assert difference(flow("abc", "ac bc"), flow("abc", "bc ac")) == [
+    assert diff_definitions(flow("abc", "ac bc"), flow("abc", "bc ac")) == [
         ("step", "c", "order of inputs", ["a", "b"], ["b", "a"])
     ]
 
@@ -64,7 +71,9 @@ def test_different_fields_of_a_step_merge_and_its_place_is_no_conflict() -> None
 
 
 def test_a_conflict_keeps_ours_and_merges_the_rest() -> None:
-    tree, conflicts = merged(flow("a", a=says("1")), flow("a", a=says("2")), flow("ab", a={"data": {}}))
+    tree, conflicts = merge_definitions(
+        flow("a", a=says("1")), flow("a", a=says("2")), flow("ab", a={"data": {}})
+    )
     assert tree == flow("ab", a=says("2"))
     assert conflicts == [("a", "data.expression", transcribed(), "2", ABSENT)]
 
@@ -117,7 +126,7 @@ def test_changes_that_do_not_go_together_conflict(
     base: Tree, one: Tree, other: Tree, step: str, why: Transcribed
 ) -> None:
     for sides in ((one, other), (other, one)):
-        (conflict,) = merged(base, *sides).conflicts
+        (conflict,) = merge_definitions(base, *sides).conflicts
         assert conflict.step in list(step)
         assert conflict.why == why
 
@@ -125,8 +134,8 @@ def test_changes_that_do_not_go_together_conflict(
 @pytest.mark.parametrize("edges", [("ab", "ac", "ad"), ("ac bc", "ac", "bc"), ("ac bc", "bc ac", "dc bc")])
 def test_edges_in_conflict_stay_ours(edges: tuple[str, ...]) -> None:
     base, one, other = (flow("abcd", each) for each in edges)
-    assert merged(base, one, other).tree == one
-    assert merged(base, other, one).tree == other
+    assert merge_definitions(base, one, other).tree == one
+    assert merge_definitions(base, other, one).tree == other
 
 
 def test_a_text_that_only_looks_like_a_removed_step_is_no_conflict() -> None:
@@ -136,7 +145,7 @@ def test_a_text_that_only_looks_like_a_removed_step_is_no_conflict() -> None:
 def test_a_step_that_stays_at_a_conflict_keeps_its_edges_and_its_pinned_result() -> None:
     pins = {"_samples": {"results": {"b": 1}}}
     ours = flow("ab", "ab", pins, b=says("1"))
-    assert merged(flow("ab", "ab", pins), ours, flow("a")).tree == ours
+    assert merge_definitions(flow("ab", "ab", pins), ours, flow("a")).tree == ours
     assert clean(flow("ab", "ab"), flow("ab", "ab", pins), flow("a")) == flow("a")
 
 
@@ -168,12 +177,14 @@ def flows(draw: st.DrawFn) -> Any:
 @given(flows(), flows(), flows())
 def test_the_laws_of_a_merge_hold(base: Tree, ours: Tree, theirs: Tree) -> None:
     assert clean(base, ours, base) == clean(base, base, ours) == clean(base, ours, ours) == ours
-    tree, conflicts = merged(base, ours, theirs)
-    assert bool(conflicts) == bool(merged(base, theirs, ours).conflicts)
+    tree, conflicts = merge_definitions(base, ours, theirs)
+    assert bool(conflicts) == bool(merge_definitions(base, theirs, ours).conflicts)
     assert all({key.source, key.target} <= steps_of(tree).keys() for key in edges_of(tree))
-    assert tree_of(json_like(tree, as_json(ours, "\t"), as_json(theirs, "\t"))) == tree
-    is_one_version = meaning_of(as_json(base).encode()) == meaning_of(as_json(ours).encode())
-    assert is_one_version == (not difference(base, ours))
+    assert parse_tree(format_json_like(tree, as_json(ours, "\t"), as_json(theirs, "\t"))) == tree
+    is_one_version = definition_fingerprint(as_json(base).encode()) == definition_fingerprint(
+        as_json(ours).encode()
+    )
+    assert is_one_version == (not diff_definitions(base, ours))
 
 
 TEXTS = st.text(max_size=5) | st.sampled_from(
@@ -189,9 +200,11 @@ VALUES = st.recursive(
 @settings(max_examples=100, deadline=None)
 @given(VALUES, VALUES, st.sampled_from([None, 0, 4]))
 def test_what_is_written_reads_back_the_same(value: Any, model: Any, indent: int | None) -> None:
-    tree = tree_of(json.dumps({"a": value}))
-    assert as_json(tree_of(json_like(tree, json.dumps({"a": model}, indent=indent)))) == as_json(tree)
-    assert tree_of(read_source(as_yaml(tree), "yaml").json) == tree
+    tree = parse_tree(json.dumps({"a": value}))
+    assert as_json(parse_tree(format_json_like(tree, json.dumps({"a": model}, indent=indent)))) == as_json(
+        tree
+    )
+    assert parse_tree(read_source(as_yaml(tree), "yaml").json) == tree
 
 
 def test_a_file_laid_out_by_hand_changes_only_where_somebody_changed_it() -> None:
@@ -203,13 +216,13 @@ def test_a_file_laid_out_by_hand_changes_only_where_somebody_changed_it() -> Non
         return text.replace("0.1}", "0.10}").replace('{"id": "lines"', new)
 
     base = (ROOT / "examples/order.json").read_text()
-    tree = clean(*map(tree_of, (base, ours(base), theirs(base))))
-    assert json_like(tree, ours(base), theirs(base)) == ours(theirs(base))
+    tree = clean(*map(parse_tree, (base, ours(base), theirs(base))))
+    assert format_json_like(tree, ours(base), theirs(base)) == ours(theirs(base))
 
 
 def test_yaml_keeps_its_comments_or_says_which_are_lost() -> None:
     def merge(*texts: str) -> tuple[str, list[str]]:
-        return merged_yaml(clean(*(tree_of(read_source(text).json) for text in texts)), *texts)
+        return merge_yaml_text(clean(*(parse_tree(read_source(text).json) for text in texts)), *texts)
 
     base = "# größe\nnodes:\n  - {id: a, p: 1, q: 2}  # why\n  - {id: b, r: 3, s: '# no'}\n"
     ours = base.replace("1", "7")
@@ -233,6 +246,6 @@ def test_an_order_of_columns_is_kept_or_a_conflict(sides, gives, fields):
         "language: 2\nnodes:\n- {id: r, data: {v: %s}}\n- {id: f, type: format, data: {output_type: CSV}}\n"
     )
     texts = [text % each for each in sides]
-    tree, conflicts = merged(*[tree_of(read_source(each).json) for each in texts])
+    tree, conflicts = merge_definitions(*[parse_tree(read_source(each).json) for each in texts])
     assert [each.field for each in conflicts] == fields
-    assert read_source(merged_yaml(tree, *texts)[0]).json == read_source(text % gives).json
+    assert read_source(merge_yaml_text(tree, *texts)[0]).json == read_source(text % gives).json

@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 import pytest
 
+from node.language.datetimes import is_date_time, parse_iso_datetime, parse_mail_date
 from tests.transcripts import transcribed
-from workflow.moments import is_date_time, read_mail_date, read_moment
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ from workflow.moments import is_date_time, read_mail_date, read_moment
     ],
 )
 def test_a_time_of_rfc_3339(text: str, value: datetime) -> None:
-    assert read_moment(text) == value
+    assert parse_iso_datetime(text) == value
     assert is_date_time(text)
 
 
@@ -41,7 +41,7 @@ def test_a_time_of_rfc_3339(text: str, value: datetime) -> None:
     ],
 )
 def test_other_forms_of_iso_8601_are_times_and_no_date_time(text: str, value: str) -> None:
-    assert read_moment(text).isoformat() == value
+    assert parse_iso_datetime(text).isoformat() == value
     assert not is_date_time(text)
 
 
@@ -60,27 +60,29 @@ def test_other_forms_of_iso_8601_are_times_and_no_date_time(text: str, value: st
 )
 def test_what_is_no_time(text: str) -> None:
     with pytest.raises(ValueError):
-        read_moment(text)
+        parse_iso_datetime(text)
     assert not is_date_time(text)
 
 
 def test_the_date_of_a_mail_needs_a_zone_that_says_its_offset() -> None:
-    assert read_mail_date("Sat, 31 Jan 2026 12:00:00 +0100") == datetime(2026, 1, 31, 11, tzinfo=UTC)
-    assert read_mail_date("Sat, 31 Jan 2026 12:00:00 GMT") == datetime(2026, 1, 31, 12, tzinfo=UTC)
-    assert read_mail_date("Sat, 31 Dec 2016 23:59:60 GMT") == datetime(2017, 1, 1, tzinfo=UTC)
-    assert read_mail_date("Sat Jan 31 12:00:00 2026").isoformat() == "2026-01-31T12:00:00"
-    assert read_mail_date("Sat Jan 31 12:00:00 UTC 2026") == datetime(2026, 1, 31, 12, tzinfo=UTC)
+    assert parse_mail_date("Sat, 31 Jan 2026 12:00:00 +0100") == datetime(2026, 1, 31, 11, tzinfo=UTC)
+    assert parse_mail_date("Sat, 31 Jan 2026 12:00:00 GMT") == datetime(2026, 1, 31, 12, tzinfo=UTC)
+    assert parse_mail_date("Sat, 31 Dec 2016 23:59:60 GMT") == datetime(2017, 1, 1, tzinfo=UTC)
+    assert parse_mail_date("Sat Jan 31 12:00:00 2026").isoformat() == "2026-01-31T12:00:00"
+    assert parse_mail_date("Sat Jan 31 12:00:00 UTC 2026") == datetime(2026, 1, 31, 12, tzinfo=UTC)
     for text in (
         "Sat, 31 Jan 2026 12:00:00 CET",
         "Sat, 31 Jan 2026 12:00 CET (Paris)",
         "Sat Jan 31 12:00:00 CET 2026",
     ):
         with pytest.raises(ValueError, check=transcribed("CET")):
-            read_mail_date(text)
+            parse_mail_date(text)
     for text in ("", "31.12.2026 10:00", "31 Jan 2026 12:00:00 +9999"):
         with pytest.raises(ValueError):
-            read_mail_date(text)
+            parse_mail_date(text)
 
 
 def test_a_text_of_megabytes_is_read_in_one_pass() -> None:
-    assert read_mail_date("31 Jan 2026 12:00:00 " + "1a(" * 1_000_000).tzinfo is None  # else it takes an hour
+    assert (
+        parse_mail_date("31 Jan 2026 12:00:00 " + "1a(" * 1_000_000).tzinfo is None
+    )  # else it takes an hour

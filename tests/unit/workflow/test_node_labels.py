@@ -9,19 +9,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cli import exits
-from cli.on_nodes import with_node_labels
+from cli.common import exits
+from cli.common.node_labels import with_node_labels
 from node.coordinator.compiler import language_compiler
-from node.coordinator.other_code import Node, fitted
-from node.coordinator.state.breakers import destinations
+from node.coordinator.remote_step_types import NodeStepTypes, with_declared_effects
+from node.coordinator.state.flow_control.breakers import destinations
 from node.errors import RequestInvalid
-from node.worker.means import Means
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import LoadError, load
+from node.language.plan import compile_plan
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.steps.registry import LEVEL1
+from node.worker.capabilities import WorkerCapabilities
 from tests.transcripts import transcribed
-from workflow.findings import findings
-from workflow.node_labels import stand_in
-from workflow.payload import LoadError, load
-from workflow.plan import compile_plan
-from workflow.steps.registry import LEVEL1
 
 ON = {"code": "42"}
 ONE = {"type": "number", "data": {"value": 1}}
@@ -38,8 +38,8 @@ def chain(level: int | None, *steps: dict[str, Any], labels: Any = ON) -> bytes:
     ).encode()
 
 
-def node(effect: str, code: str = "42") -> Node:
-    return Node({"code": code}, Means(step_types={"own": effect}))
+def node(effect: str, code: str = "42") -> NodeStepTypes:
+    return NodeStepTypes({"code": code}, WorkerCapabilities(step_types={"own": effect}))
 
 
 @both_levels
@@ -67,7 +67,7 @@ def test_a_step_cannot_require_another_value_than_its_workflow(level: int) -> No
 def test_level_1_passes_over_what_may_be_an_editors_key_and_warns(level: int | None, labels: Any) -> None:
     plan = compile_plan(load(chain(level, ONE, labels=labels)))
     assert plan.segments[0].policy is None
-    assert [each.path for each in findings(plan)] == ["policy.labels"]
+    assert [each.path for each in lint_workflow(plan)] == ["policy.labels"]
 
 
 @both_levels
@@ -79,8 +79,11 @@ def test_a_leader_without_the_code_comes_to_the_plan_of_the_node_that_has_it(lev
         text = chain(level, *steps)
         compiled = language_compiler()(text)
         for effect in EFFECTS:
-            there = compile_plan(load(text, registry={**LEVEL1, "own": stand_in("own", effect)}))
-            assert fitted(compiled.control, compiled.python_steps, [node(effect)]) == there.control(), steps
+            there = compile_plan(load(text, registry={**LEVEL1, "own": placeholder_step_type("own", effect)}))
+            assert (
+                with_declared_effects(compiled.control, compiled.python_steps, [node(effect)])
+                == there.control()
+            ), steps
 
 
 @pytest.mark.parametrize(
@@ -92,17 +95,17 @@ def test_a_leader_without_the_code_comes_to_the_plan_of_the_node_that_has_it(lev
     ],
 )
 def test_a_step_is_repeated_only_if_all_nodes_with_the_labels_allow_it(
-    nodes: list[Node], effect: str
+    nodes: list[NodeStepTypes], effect: str
 ) -> None:
     compiled = language_compiler()(chain(2, OWN))
-    assert fitted(compiled.control, compiled.python_steps, nodes).segments[0].effect == effect
+    assert with_declared_effects(compiled.control, compiled.python_steps, nodes).segments[0].effect == effect
 
 
 def test_a_step_that_writes_in_the_new_code_is_not_hedged() -> None:
     compiled = language_compiler()(chain(2, {**OWN, "policy": {"hedge": True}}))
-    fitted(compiled.control, compiled.python_steps, [node("read")])
+    with_declared_effects(compiled.control, compiled.python_steps, [node("read")])
     with pytest.raises(RequestInvalid, check=transcribed()):
-        fitted(compiled.control, compiled.python_steps, [node("write")])
+        with_declared_effects(compiled.control, compiled.python_steps, [node("write")])
 
 
 def test_code_that_hangs_opens_no_breaker_for_other_code() -> None:

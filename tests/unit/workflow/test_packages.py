@@ -12,35 +12,35 @@ import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 
-from node.coordinator.checking import check_payload
-from node.coordinator.other_code import Node, fitted, python_steps
-from node.coordinator.state.breakers import destinations
-from node.coordinator.state.packages import Shelf
-from node.features.migrations.bridge import bridge_of
-from node.worker.means import Means
-from node.worker.user_steps import adapt
+from node.coordinator.payload_validation import check_payload
+from node.coordinator.remote_step_types import NodeStepTypes, python_steps, with_declared_effects
+from node.coordinator.state.flow_control.breakers import destinations
+from node.coordinator.state.resources.packages import PackageCatalog
+from node.features.workflows.migrations.version_diff import diff_plans
+from node.language.catalogue.custom_steps import describe_package_step
+from node.language.classification.reads import flows_of
+from node.language.definition import Definition, LoadError
+from node.language.loading.loader import load
+from node.language.packages.descriptions import PackageDescription
+from node.language.packages.pins import pins_in
+from node.language.packages.placeholders import placeholder_packages_for
+from node.language.packages.schema_validation import validate_against_schema
+from node.language.packages.steps import step_types_of
+from node.language.plan import compile_plan
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.runtime.executor import LocalRunResult, run_local
+from node.language.schema import with_custom_types, workflow_schema
+from node.language.steps.base import Services, Step
+from node.language.steps.registry import LEVEL1
+from node.worker.capabilities import WorkerCapabilities
+from node.worker.python_steps.user_steps import adapt
 from tests.described_packages import acme, one_step, query, querying
 from tests.transcripts import Transcribed, transcribed
-from thaiyyal.contract.describing import describe_step
 from thaiyyal.contract.fields import Code
+from thaiyyal.contract.introspection import describe_step
 from thaiyyal.step_types import describe
-from workflow.catalogue.own import described_in
-from workflow.classes.reads import flows_of
-from workflow.definition import Definition, LoadError
-from workflow.execute import Result, run_local
-from workflow.node_labels import stand_in
-from workflow.packages.described import Package
-from workflow.packages.fields import problems_of
-from workflow.packages.pins import pins_in
-from workflow.packages.removed import stand_ins_for
-from workflow.packages.steps import step_types_of
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.schema import with_own_types, workflow_schema
-from workflow.steps.base import Services, Step
-from workflow.steps.registry import LEVEL1
 
-SHELF = Shelf([acme("1.9.0", without="acme.send"), acme("1.10.0")])
+SHELF = PackageCatalog([acme("1.9.0", without="acme.send"), acme("1.10.0")])
 
 
 def loaded(workflow: Any, **more: Any) -> Definition:
@@ -57,7 +57,7 @@ async def echo(step: Step, inputs: Sequence[Any]) -> Any:
     return dict(step.data or {})
 
 
-def ran(workflow: Any, **inputs: Any) -> Result:
+def ran(workflow: Any, **inputs: Any) -> LocalRunResult:
     return run_local(loaded(workflow), inputs, Services(call_package=echo))
 
 
@@ -116,7 +116,7 @@ def test_a_wrong_pin_is_refused_with_what_to_do(pins: Any, said: Transcribed) ->
 
 
 def test_a_loaded_type_stays_the_modules_unless_its_package_is_named() -> None:
-    registry = {**LEVEL1, "acme.shout": stand_in("acme.shout", "pure")}
+    registry = {**LEVEL1, "acme.shout": placeholder_step_type("acme.shout", "pure")}
     assert not loaded(one_step("acme.shout"), registry=registry).packages
     assert loaded(one_step("acme.shout") | {"packages": {"acme": "1.9.0"}}, registry=registry).packages
 
@@ -208,7 +208,9 @@ def with_all(inputs: list[str]) -> None: ...
 @pytest.mark.parametrize("function", [with_context, with_others, with_all])
 def test_an_edge_is_checked_also_where_the_function_sees_all_inputs(function: Any) -> None:
     steps = {"acme.see": describe_step(describe(function, name="acme.see"))}
-    shelf = Shelf([msgspec.convert({"name": "acme", "version": "1", "steps": steps}, Package)])
+    shelf = PackageCatalog(
+        [msgspec.convert({"name": "acme", "version": "1", "steps": steps}, PackageDescription)]
+    )
     for expression, code in (("1", "invalid_data"), ("'a'", None)):
         workflow = one_step("acme.see") | {"edges": [{"source": "n", "target": "a"}]}
         workflow["nodes"].append({"id": "n", "type": "expression", "data": {"expression": expression}})
@@ -254,15 +256,18 @@ def test_with_load_a_mistyped_field_is_a_warning_and_code_is_as_fixed() -> None:
 def test_with_node_labels_a_step_is_repeatable_if_all_its_nodes_say_so(say_so: list[bool]) -> None:
     plan = compile_plan(loaded(one_step("own") | {"policy": {"labels": {"a": "b"}}}))
     nodes = [
-        Node({"a": "b"}, Means(step_types={"own": "write"}, repeatable=("own",) * each)) for each in say_so
+        NodeStepTypes({"a": "b"}, WorkerCapabilities(step_types={"own": "write"}, repeatable=("own",) * each))
+        for each in say_so
     ]
-    nodes.append(Node({}, Means(step_types={"own": "write"}, repeatable=("own",))))
-    assert fitted(plan.control(), python_steps(plan), nodes).segments[0].repeatable == (say_so == [True])
+    nodes.append(NodeStepTypes({}, WorkerCapabilities(step_types={"own": "write"}, repeatable=("own",))))
+    assert with_declared_effects(plan.control(), python_steps(plan), nodes).segments[0].repeatable == (
+        say_so == [True]
+    )
 
 
 def test_the_schema_agrees_with_the_loader() -> None:
-    own = {name: described_in(acme(), name) for name in acme().steps}
-    schema = Draft202012Validator(with_own_types(workflow_schema(), own))
+    own = {name: describe_package_step(acme(), name) for name in acme().steps}
+    schema = Draft202012Validator(with_custom_types(workflow_schema(), own))
     for workflow in (
         querying(limit="{{ inputs.n }}", label="x", _y=1) | {"packages": {"acme": "1.9.0"}},
         querying(limit="many"),
@@ -275,7 +280,7 @@ def test_the_schema_agrees_with_the_loader() -> None:
 
 def test_a_migration_counts_a_step_of_another_version_as_changed() -> None:
     old, new = (compile_plan(loaded(querying() | {"packages": pins})) for pins in ({"acme": "1.9.0"}, {}))
-    assert (bridge_of(old, new).changed, bridge_of(old, old).changed) == (["a"], [])
+    assert (diff_plans(old, new).changed, diff_plans(old, old).changed) == (["a"], [])
 
 
 def test_each_connection_has_a_breaker_of_its_own() -> None:
@@ -298,12 +303,12 @@ def test_what_a_step_has_read_is_known_without_its_package(form: Any, sql: str) 
     statement = {"sql": sql, "values": ["{{ inputs.mail }}", 1]}
     plan = compile_plan(loaded(form(one_step("acme.execute", statements=[statement]))))
     stored = plan.definition.canonical
-    later = compile_plan(load(stored, packages=stand_ins_for(stored, plan.control())))
+    later = compile_plan(load(stored, packages=placeholder_packages_for(stored, plan.control())))
     assert (later.hash, flows_of(later)[0].reads) == (plan.hash, flows_of(plan)[0].reads)
 
 
 def test_a_step_that_the_newest_version_has_lost_gets_the_last_that_has_it() -> None:
-    shelf = Shelf([acme("1"), acme("2"), acme("3", without="acme.execute")])
+    shelf = PackageCatalog([acme("1"), acme("2"), acme("3", without="acme.execute")])
     [segment] = compile_plan(load(one_step("acme.execute", statements=[]), packages=shelf)).segments
     assert (segment.package, segment.repeatable) == ("acme==2", True)
 
@@ -322,4 +327,4 @@ def test_at_level_1_what_looks_like_a_template_is_a_text() -> None:
     ],
 )
 def test_bounds_files_and_times_are_checked(schema: dict[str, Any], fits: Any, does_not: Any) -> None:
-    assert [len(problems_of(schema, each)) for each in (fits, does_not)] == [0, 1]
+    assert [len(validate_against_schema(schema, each)) for each in (fits, does_not)] == [0, 1]

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from workflow import payload as loader
-from workflow.definition import LoadError
-from workflow.payload import load
-from workflow.steps.base import Field, StepType
+from node.language.definition import LoadError
+from node.language.loading import loader
+from node.language.loading.loader import load
+from node.language.steps.base import Field, StepType
 
 
 def refusal(payload: Any, **options: Any) -> LoadError:

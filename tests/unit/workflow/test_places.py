@@ -8,7 +8,12 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from workflow.places import Place, parse_path, place_at, place_of
+from node.language.loading.json_positions import (
+    TextPosition,
+    parse_path,
+    position_at_offset,
+    position_of_path,
+)
 
 TEXT = """{
   "nodes": [
@@ -28,21 +33,21 @@ def test_a_path_is_split_into_names_and_indexes() -> None:
 
 
 def test_a_value_is_found_behind_strings_with_brackets() -> None:
-    assert place_of(TEXT, "nodes[0]") == Place(3, 5)
-    assert place_of(TEXT, "nodes[1].data.op") == Place(4, 38)
-    assert place_of(TEXT, "nodes[1].data.value[1][1]") == Place(5, 24)
-    assert place_of(TEXT, "edges") == Place(7, 12)
+    assert position_of_path(TEXT, "nodes[0]") == TextPosition(3, 5)
+    assert position_of_path(TEXT, "nodes[1].data.op") == TextPosition(4, 38)
+    assert position_of_path(TEXT, "nodes[1].data.value[1][1]") == TextPosition(5, 24)
+    assert position_of_path(TEXT, "edges") == TextPosition(7, 12)
 
 
 def test_a_path_that_leads_nowhere_gives_the_deepest_place_on_its_way() -> None:
-    assert place_of(TEXT, "nodes[0].data.value") == Place(3, 5)
-    assert place_of(TEXT, "nodes[7]") == place_of(TEXT, "nodes")
-    assert place_of(TEXT, "nothing") is None
-    assert place_of(TEXT, "") is None
+    assert position_of_path(TEXT, "nodes[0].data.value") == TextPosition(3, 5)
+    assert position_of_path(TEXT, "nodes[7]") == position_of_path(TEXT, "nodes")
+    assert position_of_path(TEXT, "nothing") is None
+    assert position_of_path(TEXT, "") is None
 
 
 def test_the_last_of_two_equal_keys_is_the_one_that_counts() -> None:
-    assert place_of('{"a": 1, "a": 2}', "a") == Place(1, 15)
+    assert position_of_path('{"a": 1, "a": 2}', "a") == TextPosition(1, 15)
 
 
 JSON = st.recursive(
@@ -68,9 +73,9 @@ def paths_of(value: Any, path: str = "") -> list[tuple[str, Any]]:
 def test_every_value_of_any_document_is_found_where_it_stands(document: Any, indent: int | None) -> None:
     text = json.dumps({"top": document}, indent=indent, ensure_ascii=False)
     for path, value in paths_of({"top": document}):
-        place = place_of(text, path)
+        place = position_of_path(text, path)
         assert place is not None
         lines = text.split("\n")
         offset = sum(len(line) + 1 for line in lines[: place.line - 1]) + place.column - 1
-        assert place_at(text, offset) == place
+        assert position_at_offset(text, offset) == place
         assert json.JSONDecoder().raw_decode(text, offset)[0] == value

@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
+from node.language.definition import LoadError
+from node.language.inputs import InputsInvalid, bind_inputs
+from node.language.loading.loader import load
+from node.language.messages import RetryPolicy
+from node.language.policies.policy import PolicyInvalid, parse_policy
+from node.language.runtime.executor import run_local
+from node.language.values import from_json
 from tests.transcripts import transcribed
-from workflow.definition import LoadError
-from workflow.execute import run_local
-from workflow.inputs import InputsInvalid, bind_inputs
-from workflow.messages import RetryPolicy
-from workflow.payload import load
-from workflow.policy import PolicyInvalid, parse_policy
-from workflow.values import from_json
 
 
 def workflow(**more: Any) -> str:

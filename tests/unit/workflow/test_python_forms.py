@@ -15,11 +15,11 @@ import jsonschema
 import msgspec
 import pytest
 
+from node.language.catalogue.custom_steps import describe_module_step
+from node.language.schema import with_custom_types, workflow_schema
 from thaiyyal import File, StepContext
 from thaiyyal.contract.docstrings import read_docstring, text_chars_max
 from thaiyyal.step_types import StepTypeError, describe
-from workflow.catalogue.own import described_own
-from workflow.schema import with_own_types, workflow_schema
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -55,7 +55,7 @@ class Tree:
 
 
 def told(function: Callable[..., Any]) -> dict[str, Any]:
-    return described_own(describe(function, name="own"))
+    return describe_module_step(describe(function, name="own"))
 
 
 def fields(function: Callable[..., Any]) -> dict[str, Any]:
@@ -192,7 +192,7 @@ def test_a_default_that_may_be_a_secret_is_not_shown(monkeypatch: pytest.MonkeyP
 
 
 def test_the_schema_of_workflows_offers_the_fields_with_templates_and_refuses_nothing_for_them() -> None:
-    schema = with_own_types(workflow_schema(), {"own": told(resize)})
+    schema = with_custom_types(workflow_schema(), {"own": told(resize)})
     jsonschema.Draft202012Validator.check_schema(schema)
     form = jsonschema.Draft202012Validator({"$defs": schema["$defs"], "$ref": "#/$defs/level2.own"})
     assert form.is_valid({"width": "{{ inputs.width }}", "seen": {}})
@@ -213,7 +213,7 @@ def test_functions_of_others_all_get_a_form() -> None:
                 declared = describe(function, name="own")
             except (StepTypeError, ValueError, TypeError):  # cannot be a step at all
                 continue
-            kind = described_own(declared)
+            kind = describe_module_step(declared)
             assert set(kind["schema"]["properties"]) == {declared.input_field, *declared.fields_named} - {""}
             msgspec.json.encode(kind)
             forms[f"{module.__name__}.{name}"] = kind["schema"]["properties"]

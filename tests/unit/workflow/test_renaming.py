@@ -8,28 +8,28 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.language.analysis.renamer import with_steps_renamed
+from node.language.loading.loader import load
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.shapes import DataField
+from node.language.v2.step_types import SHAPES
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.test_null_fields import OWN
 from tests.unit.workflow.level2.test_null_fields import given as data_without
-from workflow.level2.grammar import compile_expression
-from workflow.level2.shapes import DataField
-from workflow.level2.templates import Data
-from workflow.level2.types import SHAPES
-from workflow.payload import load
-from workflow.renaming import renamed
-from workflow.steps.registry import LEVEL1
 
 
 def changed(kind: str, data: dict[str, Any], new: str = "new", *, level: int = 2) -> tuple[Any, list[str]]:
     """The data of a step behind `old`, and what was left."""
     nodes = [{"id": "old", "type": "log"}, {"id": "reader", "type": kind, "data": data}]
     workflow = {"language": level, "nodes": nodes, "edges": [{"source": "old", "target": "reader"}]}
-    found = renamed(workflow, {"old": new})
+    found = with_steps_renamed(workflow, {"old": new})
     assert found.workflow["nodes"][0] == {"id": new, "type": "log"}
     assert found.workflow["edges"] == [{"source": new, "target": "reader"}]
     assert found.workflow["nodes"][1]["id"] == "reader"
     return found.workflow["nodes"][1]["data"], [
-        f"{problem.path}: {problem.message}" for problem in found.left
+        f"{problem.path}: {problem.message}" for problem in found.unresolved
     ]
 
 
@@ -113,7 +113,7 @@ def test_ids_can_change_places() -> None:
         {"id": "b"},
         {"id": "c", "type": "expression", "data": {"expression": "node.a - node.b"}},
     ]
-    found = renamed({"language": 2, "nodes": nodes}, {"a": "b", "b": "a"}).workflow["nodes"]
+    found = with_steps_renamed({"language": 2, "nodes": nodes}, {"a": "b", "b": "a"}).workflow["nodes"]
     assert [node["id"] for node in found] == ["b", "a", "c"]
     assert found[2]["data"] == {"expression": "node.b - node.a"}
 
@@ -137,11 +137,11 @@ def test_every_field_that_can_name_a_step_follows(kind: str, field: DataField) -
 
     def named(workflow: Any) -> set[str]:
         found = load(workflow, registry={**LEVEL1, **OWN}).steps[1].data
-        assert isinstance(found, Data)
+        assert isinstance(found, StepData)
         return {name for expression in found.expressions for name in expression.nodes}
 
     assert named(workflow) == {"old"}
-    assert named(renamed(workflow, {"old": "the new"}).workflow) == {"the new"}
+    assert named(with_steps_renamed(workflow, {"old": "the new"}).workflow) == {"the new"}
 
 
 _ids = st.text(st.characters(exclude_categories=("C", "Z")), min_size=1, max_size=8)
@@ -154,11 +154,15 @@ def test_any_id_there_and_back_names_the_same_steps(first: str, second: str) -> 
         "language": 2,
         "nodes": [{"id": "old", "type": "set", "data": {"values": text}}],
     }
-    there = renamed(workflow, {"old": first, "other": f"{second}!"})
-    assert not there.left
+    there = with_steps_renamed(workflow, {"old": first, "other": f"{second}!"})
+    assert not there.unresolved
     inner = there.workflow["nodes"][0]["data"]["values"][2:-2].strip()
     assert compile_expression(inner).nodes == {first, f"{second}!"}
-    back = renamed(there.workflow, {first: "old", f"{second}!": "other"}) if first != f"{second}!" else None
+    back = (
+        with_steps_renamed(there.workflow, {first: "old", f"{second}!": "other"})
+        if first != f"{second}!"
+        else None
+    )
     if back is not None:
         inner = back.workflow["nodes"][0]["data"]["values"][2:-2].strip()
         assert compile_expression(inner).nodes == {"old", "other"}
@@ -168,4 +172,4 @@ def test_a_pinned_result_follows_its_step() -> None:
     def having(step: str) -> dict[str, object]:
         return {"nodes": [{"id": step}], "_samples": {"inputs": {"a": 1}, "results": {step: 2, "other": 3}}}
 
-    assert renamed(having("a"), {"a": "b"}) == (having("b"), [])
+    assert with_steps_renamed(having("a"), {"a": "b"}) == (having("b"), [])

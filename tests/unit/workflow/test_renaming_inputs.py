@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from node.language.analysis.renamer import with_inputs_renamed
 from tests.transcripts import transcribed
-from workflow.renaming import with_inputs_renamed
 
 
 def reading(text: str, *others: Any, language: int = 2) -> dict[str, Any]:

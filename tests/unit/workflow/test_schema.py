@@ -9,13 +9,13 @@ from typing import Any
 import jsonschema
 import pytest
 
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.schema import workflow_schema
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.step_types import SHAPES
 from tests.conformance.cases import FAMILIES, load_family, missing_reason
-from workflow.definition import LoadError
-from workflow.level2.types import SHAPES
-from workflow.payload import load
-from workflow.schema import workflow_schema
-from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
 
 VALIDATOR = jsonschema.Draft202012Validator(workflow_schema())
 EXAMPLES = sorted((Path(__file__).parents[3] / "examples").glob("*.json"))

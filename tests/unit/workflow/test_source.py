@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import pytest
 
+from node.language.loading.json_positions import TextPosition
+from node.language.loading.source import SourceInvalid, decode_text, read_source
 from tests.transcripts import transcribed
-from workflow.places import Place
-from workflow.source import SourceInvalid, decode_text, read_source
 
 TEXT = "nodes:\n  - id: ä\n"
 
@@ -73,8 +73,8 @@ def test_what_begins_as_json_does_is_json_and_all_else_yaml() -> None:
 
 def test_a_path_leads_to_its_line_in_either_form() -> None:
     yaml = read_source("x: &x\n  op: add\nnodes:\n  - id: a\n    data: *x\n")
-    assert yaml.place_of("nodes[0].id") == Place(4, 9)
-    assert yaml.place_of("nodes[0].data.op") == Place(2, 7)  # where it is to be mended
-    assert yaml.place_of("nodes[0].data.value") == Place(1, 4)  # the deepest on the way
-    assert yaml.place_of("edges") is None
-    assert read_source('{"nodes":\n [1]}').place_of("nodes[0]") == Place(2, 3)
+    assert yaml.position_of("nodes[0].id") == TextPosition(4, 9)
+    assert yaml.position_of("nodes[0].data.op") == TextPosition(2, 7)  # where it is to be mended
+    assert yaml.position_of("nodes[0].data.value") == TextPosition(1, 4)  # the deepest on the way
+    assert yaml.position_of("edges") is None
+    assert read_source('{"nodes":\n [1]}').position_of("nodes[0]") == TextPosition(2, 3)

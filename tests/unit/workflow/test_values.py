@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.transcripts import transcribed
-from workflow.values import (
+from node.language.values import (
     Bytes,
     Int64,
     JsonNumber,
@@ -29,6 +28,7 @@ from workflow.values import (
     to_number,
     type_name,
 )
+from tests.transcripts import transcribed
 
 MOMENT = datetime(2024, 1, 2, 3, 4, 5, 120_000, tzinfo=UTC)
 

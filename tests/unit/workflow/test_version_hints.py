@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from node.coordinator.checking import check_payload
+from node.coordinator.payload_validation import check_payload
+from node.language.analysis.version_hints import version_warnings
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.runtime.executor import run_local
+from node.language.steps.base import StepFailed
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.definition import LoadError
-from workflow.execute import run_local
-from workflow.payload import load
-from workflow.steps.base import StepFailed
-from workflow.version_hints import version_warnings
 
 ADVICE = '"language": 2'
 

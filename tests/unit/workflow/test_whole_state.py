@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
+from node.language.loading.loader import load
+from node.language.steps.base import RunState, Services
+from node.language.v2.step_types import LEVEL2
+from node.language.v2.steps.expression_steps import scope_of
 from tests.marked import flow, step
-from workflow.level2.evaluate import scope_of
-from workflow.level2.types import LEVEL2
-from workflow.payload import load
-from workflow.steps.base import RunState, Services
 
 
 @pytest.mark.parametrize(

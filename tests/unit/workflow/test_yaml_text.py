@@ -10,10 +10,10 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.language.loading import yaml_parser
+from node.language.loading.json_positions import TextPosition
+from node.language.loading.yaml_parser import YamlInvalid, read_yaml
 from tests.transcripts import Transcribed, transcribed
-from workflow import yaml_text
-from workflow.places import Place
-from workflow.yaml_text import YamlInvalid, read_yaml
 
 
 @pytest.fixture(params=["CSafeLoader", "SafeLoader"], autouse=True)
@@ -21,17 +21,17 @@ def parser(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
     """A build of PyYAML may lack libyaml."""
     if not hasattr(yaml, request.param):
         pytest.skip("this build of PyYAML has no libyaml")
-    monkeypatch.setattr(yaml_text, "_PARSER", getattr(yaml, request.param))
+    monkeypatch.setattr(yaml_parser, "_PARSER", getattr(yaml, request.param))
 
 
 def value_of(text: str) -> Any:
     return json.loads(read_yaml(text).json)
 
 
-def refusal(text: str) -> tuple[str, Place]:
+def refusal(text: str) -> tuple[str, TextPosition]:
     with pytest.raises(YamlInvalid) as refused:
         read_yaml(text)
-    return refused.value.message, refused.value.place
+    return refused.value.message, refused.value.position
 
 
 def test_a_workflow_is_read_with_comments_and_texts_of_several_lines() -> None:
@@ -84,7 +84,7 @@ def test_numbers_booleans_and_null_are_those_of_the_core_schema(word: str, json_
 def test_who_loses_zeros_at_the_front_of_a_number_is_told() -> None:
     found = read_yaml("nodes:\n  - data: {zip: 01067}\n")
     (warning,) = found.warnings
-    assert (warning.path, warning.place) == ("nodes[0].data.zip", Place(2, 17))
+    assert (warning.path, warning.position) == ("nodes[0].data.zip", TextPosition(2, 17))
     assert warning.message == transcribed("01067", "1067")
     assert not read_yaml("[0, 0.5, '01067', 10]").warnings
 
@@ -127,35 +127,35 @@ def test_depth_is_bounded_through_aliases_too() -> None:
 def test_a_key_that_is_given_twice_is_refused_with_both_lines() -> None:
     message, place = refusal("id: a\ntype: number\nid: b\n")
     assert message == transcribed("'id'", "1", "3")
-    assert place == Place(3, 1)
+    assert place == TextPosition(3, 1)
 
 
 @pytest.mark.parametrize(
     ("text", "expected", "place"),
     [
-        ("a:\n\tb: 1\n", transcribed(), Place(2, 1)),
-        ("a: 1\n---\nb: 1\n", transcribed(), Place(2, 1)),
-        ("condition: > 50", transcribed(), Place(1, 14)),
-        ("value: {{ inputs.x }}", transcribed(), Place(1, 9)),
-        ("value: {{ inputs.x }} baht", transcribed(), Place(1, 9)),
-        ("value: != 5", transcribed("!="), Place(1, 8)),
-        ("value: *x", transcribed("*x"), Place(1, 8)),
-        ("value: @x", transcribed("@"), Place(1, 8)),
-        ("value: 'x\n\n", transcribed("1"), Place(3, 1)),
-        ("a:\xa02\nb: 3", transcribed(), Place(2, 2)),
-        ("a: 1\n b: 2", transcribed(), Place(2, 3)),
-        ("a: .nan", transcribed(".nan"), Place(1, 4)),
-        ("a: !!python/name:os.system x", transcribed("!!python/name:os.system"), Place(1, 4)),
-        ("a: !!python/object/apply:os.getcwd []", transcribed(), Place(1, 4)),
-        ("a: \x00", transcribed("U+0000"), Place(1, 4)),
-        ("? [1, 2]\n: x", transcribed(), Place(1, 3)),
-        ("?\n: x", transcribed(), Place(1, 2)),
-        ("<<: 3", transcribed(), Place(1, 5)),
-        ("a: " + "9" * 5000, transcribed(), Place(1, 4)),
+        ("a:\n\tb: 1\n", transcribed(), TextPosition(2, 1)),
+        ("a: 1\n---\nb: 1\n", transcribed(), TextPosition(2, 1)),
+        ("condition: > 50", transcribed(), TextPosition(1, 14)),
+        ("value: {{ inputs.x }}", transcribed(), TextPosition(1, 9)),
+        ("value: {{ inputs.x }} baht", transcribed(), TextPosition(1, 9)),
+        ("value: != 5", transcribed("!="), TextPosition(1, 8)),
+        ("value: *x", transcribed("*x"), TextPosition(1, 8)),
+        ("value: @x", transcribed("@"), TextPosition(1, 8)),
+        ("value: 'x\n\n", transcribed("1"), TextPosition(3, 1)),
+        ("a:\xa02\nb: 3", transcribed(), TextPosition(2, 2)),
+        ("a: 1\n b: 2", transcribed(), TextPosition(2, 3)),
+        ("a: .nan", transcribed(".nan"), TextPosition(1, 4)),
+        ("a: !!python/name:os.system x", transcribed("!!python/name:os.system"), TextPosition(1, 4)),
+        ("a: !!python/object/apply:os.getcwd []", transcribed(), TextPosition(1, 4)),
+        ("a: \x00", transcribed("U+0000"), TextPosition(1, 4)),
+        ("? [1, 2]\n: x", transcribed(), TextPosition(1, 3)),
+        ("?\n: x", transcribed(), TextPosition(1, 2)),
+        ("<<: 3", transcribed(), TextPosition(1, 5)),
+        ("a: " + "9" * 5000, transcribed(), TextPosition(1, 4)),
     ],
 )
 def test_what_is_wrong_is_told_with_its_place_and_what_helps(
-    text: str, expected: Transcribed, place: Place
+    text: str, expected: Transcribed, place: TextPosition
 ) -> None:
     message, found = refusal(text)
     assert message == expected

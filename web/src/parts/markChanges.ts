@@ -1,4 +1,4 @@
-/** What a new version changes of `class` and `subject`, as workflow/classes/changes.py tells it to commands. Pure. */
+/** What a new version changes of `class` and `subject`, as node/language/classification/changes.py tells it to commands. Pure. */
 
 import type { Definition, Json, WorkflowNode } from "../api"
 import { textOf } from "../json"

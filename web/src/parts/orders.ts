@@ -11,7 +11,7 @@ export function isMoved(before: string[], after: string[]): boolean {
 }
 
 /** All keys of both: in my order if I have changed it, else in theirs. What only the other side has stays before the
- * key that follows it there. As `_in_order` in workflow/versions/merging.py. */
+ * key that follows it there. As `_in_order` in node/language/versions/three_way_merge.py. */
 export function inOrder(...sides: Iterable<string>[]): string[] {
   const [base, mine, theirs] = sides.map((side) => [...side])
   const [leading, other] = isMoved(base, mine) ? [mine, theirs] : [theirs, mine]
@@ -55,7 +55,7 @@ export function byTarget(edges: Iterable<readonly [string, { target: string }]>)
 }
 
 /** Keys that may become columns or elements of XML, by the JSON of `[step, ...path]`. As `key_orders` in
- * workflow/versions/meaning.py. */
+ * node/language/versions/fingerprint.py. */
 export function keyOrders({ language, nodes, inputs }: Definition): Record<string, string[]> {
   const laysOut = nodes?.some((node) => {
     if (node?.type !== "format" || !node.data) return false

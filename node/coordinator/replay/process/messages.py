@@ -9,16 +9,16 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Raw, Struct
 
-from node.failure import Failure
-from node.values.marked import Lock
-from node.values.sealing import TenantKeys
-from workflow.packages.described import Package
-from workflow.steps.base import Parameters
+from node.failure import SerializedError
+from node.language.packages.descriptions import PackageDescription
+from node.language.steps.base import StepParameters
+from node.values.classified_format import KeyScope
+from node.values.encryption import TenantKeys
 
 T = TypeVar("T")
 
 
-class Asked(Struct, frozen=True):
+class JobRequest(Struct, frozen=True):
     """A job, by the module and the name of its class. `until`: see `Replays.compute`."""
 
     module: str
@@ -27,14 +27,14 @@ class Asked(Struct, frozen=True):
     until: int | None
 
 
-class Given(Struct, Generic[T], frozen=True, array_like=True, tag=0):
+class JobDataResponse(Struct, Generic[T], frozen=True, array_like=True, tag=0):
     """`pieces`: how many messages follow that are too big to be one."""
 
     what: T
     pieces: int = 0
 
 
-class Stamp(Struct, frozen=True):
+class TimelineStamp(Struct, frozen=True):
     """Equal stamps, equal timelines. Only `progress` changes while an execution goes on."""
 
     recording: int  # 0: none is kept
@@ -44,44 +44,44 @@ class Stamp(Struct, frozen=True):
     progress: tuple[int, int]  # its moves, and the entries of its journal
 
 
-class WantSource(Struct, frozen=True, tag=True):
+class SourceRequest(Struct, frozen=True, tag=True):
     """Gives a `Head` and its parts; None if that which it has will do. `may_lag`: also if the execution has gone on.
     `for_timeline`: a `Computed` follows."""
 
     id: str
-    has: Stamp | None
+    has: TimelineStamp | None
     may_lag: bool
     for_timeline: bool = True
 
 
-class Head(Struct, frozen=True):
+class SourceHeader(Struct, frozen=True):
     """A `Source` without its parts."""
 
-    stamp: Stamp
+    stamp: TimelineStamp
     record: bytes
     control: bytes
     payload: bytes
 
 
-class WantLanguage(Struct, frozen=True, tag=True):
+class LanguageRequest(Struct, frozen=True, tag=True):
     """Gives `Language`, with those of these packages that are there."""
 
     pins: tuple[str, ...]
 
 
-class Language(Struct, frozen=True):
+class LanguageEnvironment(Struct, frozen=True):
     """What definitions are compiled by. `own`: the effect and the parameters of each Python step of the node."""
 
     settings: dict[str, Any]
-    own: dict[str, tuple[str, Parameters | None]]
-    packages: list[Package]
+    own: dict[str, tuple[str, StepParameters | None]]
+    packages: list[PackageDescription]
 
 
-class WantKeys(Struct, frozen=True, tag=True):
+class JobKeysRequest(Struct, frozen=True, tag=True):
     """Gives `Keys`."""
 
 
-class Keys(Struct, frozen=True):
+class JobKeys(Struct, frozen=True):
     """Of the job's tenant, as far as it has them. That of classes opens nothing without the parts of a lock."""
 
     of_data: TenantKeys | None = None
@@ -91,45 +91,45 @@ class Keys(Struct, frozen=True):
         return "Keys()"
 
 
-class WantUnlocked(Struct, frozen=True, tag=True):
+class JobUnlockRequest(Struct, frozen=True, tag=True):
     """Gives `Unlocked`, for whoever has asked for the job."""
 
-    locks: list[Lock]
+    locks: list[KeyScope]
 
 
-class WantPayload(Struct, frozen=True, tag=True):
+class JobPayloadRequest(Struct, frozen=True, tag=True):
     """Gives None, and its chunks as `Chunk`s."""
 
     hash: bytes
     size: int
 
 
-class Chunk(Struct, frozen=True, array_like=True):
+class JobPayloadChunk(Struct, frozen=True, array_like=True):
     """Of a payload."""
 
     data: bytes
 
 
-class Ready(Struct, frozen=True, tag=True):
+class JobProcessReady(Struct, frozen=True, tag=True):
     """The process has started."""
 
 
-class Computed(Struct, frozen=True, tag=True):
+class TimelineComputed(Struct, frozen=True, tag=True):
     """The timeline of the source that was given last is computed."""
 
     exact_until: int | None
 
 
-class Ended(Struct, frozen=True, tag=True):
+class JobFinished(Struct, frozen=True, tag=True):
     """With its encoded answer, or a failure. `kept`: the executions whose timelines the process has. `fault`: where
     our own code has failed."""
 
     answer: bytes
-    failure: Failure | None
+    failure: SerializedError | None
     masked: list[str]
     kept: list[str]
     fault: str = ""
 
 
-Want = WantSource | WantLanguage | WantKeys | WantUnlocked | WantPayload
-FromProcess = Want | Computed | Ended
+DataRequest = SourceRequest | LanguageRequest | JobKeysRequest | JobUnlockRequest | JobPayloadRequest
+FromProcess = DataRequest | TimelineComputed | JobFinished

@@ -21,13 +21,13 @@ from typing import Any, Final
 
 import msgspec
 
-from node.coordinator.replay.jobs import Job
+from node.coordinator.replay.jobs import RecordingJob
 from node.coordinator.replay.process import limits
-from node.coordinator.replay.process.messages import Asked, Ended, Ready
-from node.coordinator.replay.process.reading import Plans, ReadingOfNode
-from node.coordinator.replay.process.timelines import Timelines
+from node.coordinator.replay.process.messages import JobFinished, JobProcessReady, JobRequest
+from node.coordinator.replay.process.reader import ClusterRecordingReader, PlanCache
+from node.coordinator.replay.process.timeline_cache import TimelineCache
 from node.errors import ExpressionInvalid, ThaiyyalError, TooLarge
-from node.failure import failure_of
+from node.failure import serialize_error
 from node.framing import read_from_node, write_to_node
 from thaiyyal.host.limits import confine, keep_memory_private
 
@@ -38,32 +38,30 @@ _NEVER: Final = 2**30
 _JOBS_PER_COLLECTION: Final = 1024  # of all objects, which takes as long as the timelines are big
 
 
-def _carry_out(asked: Asked, timelines: Timelines, plans: Plans) -> Ended:
-    kind = getattr(import_module(asked.module), asked.kind)
-    job: Job[Any] = msgspec.msgpack.decode(asked.job, type=kind)
-    reading = ReadingOfNode(timelines, plans, id=job.id, until=asked.until)
+def _run_job(request: JobRequest, timelines: TimelineCache, plans: PlanCache) -> JobFinished:
+    kind = getattr(import_module(request.module), request.kind)
+    job: RecordingJob[Any] = msgspec.msgpack.decode(request.job, type=kind)
+    reader = ClusterRecordingReader(timelines, plans, id=job.id, until=request.until)
     fault = ""
     try:
-        answer = msgspec.msgpack.encode(job.answer(reading))
+        answer = msgspec.msgpack.encode(job.execute(reader))
         if len(answer) > limits.answer_bytes_max:
             text = f"the answer would have {len(answer)} bytes (limit: {limits.answer_bytes_max})"
             raise TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}")
-        reading.give_back()
-        return Ended(answer, None, sorted(reading.masked), timelines.ids())
+        reader.release_timelines()
+        return JobFinished(answer, None, sorted(reader.masked), timelines.ids())
     except ThaiyyalError as error:
-        reading.give_back()
-        if (
-            isinstance(error, ExpressionInvalid) and reading.masked
-        ):  # it may be right, for who sees the values
-            error.message += f"; masks have stood for values: {' '.join(sorted(reading.masked)[:_MASKS_MAX])}"
-        failure = failure_of(0, error)
+        reader.release_timelines()
+        if isinstance(error, ExpressionInvalid) and reader.masked:  # it may be right, for who sees the values
+            error.message += f"; masks have stood for values: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
+        failure = serialize_error(0, error)
     except (MemoryError, RecursionError):
         text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
-        failure = failure_of(0, TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}"))
+        failure = serialize_error(0, TooLarge(f"{text}; {job.advice or _ASK_FOR_LESS}"))
     except Exception as error:  # its text may have values, and goes nowhere
         fault = "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
-        failure = failure_of(0, ThaiyyalError("this could not be computed; the leader's log says where"))
-    return Ended(b"", failure, [], timelines.ids(), fault)
+        failure = serialize_error(0, ThaiyyalError("this could not be computed; the leader's log says where"))
+    return JobFinished(b"", failure, [], timelines.ids(), fault)
 
 
 def main() -> None:
@@ -74,10 +72,10 @@ def main() -> None:
     logging.disable()  # what `log` steps say
     sys.setrecursionlimit(_FRAMES_MAX)
     gc.set_threshold(50_000, _NEVER, _NEVER)
-    timelines, plans = Timelines(), Plans()
-    write_to_node(Ready())
+    timelines, plans = TimelineCache(), PlanCache()
+    write_to_node(JobProcessReady())
     for number in count(1):
-        write_to_node(_carry_out(msgspec.msgpack.decode(read_from_node(), type=Asked), timelines, plans))
+        write_to_node(_run_job(msgspec.msgpack.decode(read_from_node(), type=JobRequest), timelines, plans))
         # What the job has opened, and its keys, may lie in cycles. All that it made is in the young generations.
         gc.collect(1 if number % _JOBS_PER_COLLECTION else 2)
 

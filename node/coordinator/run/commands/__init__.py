@@ -7,14 +7,31 @@ from __future__ import annotations
 
 from typing import Final
 
+from node.coordinator.run.commands.approvals import PostApprovalMessage
 from node.coordinator.run.commands.breakers import ForceBreaker, MoveBreaker, ParkAttempts, ReleaseAttempts
-from node.coordinator.run.commands.breakpoints import Continue, NoteProblem
+from node.coordinator.run.commands.breakpoints import Continue, RecordBreakpointProblem
+from node.coordinator.run.commands.change_requests import (
+    AddChangeApproval,
+    ClaimChangeRequest,
+    CloseChangeRequest,
+    EraseChangeRequestKeys,
+    ExpediteChangeRequest,
+    RefreshRequestLogin,
+    RequireMoreApprovals,
+    StoreChangeRequest,
+    StoreChangeResponse,
+)
 from node.coordinator.run.commands.children import ContinueChild
+from node.coordinator.run.commands.dead_letters import (
+    PurgeDeadLettersCommand,
+    RedriveDeadLettersCommand,
+    ResolveDeadLetterCommand,
+)
 from node.coordinator.run.commands.executions import (
+    AttemptWithheld,
     Cancel,
     Completed,
-    Grant,
-    Held,
+    GrantWrites,
     Lost,
     Signal,
     Start,
@@ -22,9 +39,8 @@ from node.coordinator.run.commands.executions import (
     Withdrawn,
 )
 from node.coordinator.run.commands.interventions import Intervene
-from node.coordinator.run.commands.letters import PurgeLetters, RedriveLetters, ResolveLetter
 from node.coordinator.run.commands.members import (
-    Admit,
+    AdmitMember,
     CountNodeTime,
     CreateToken,
     DeleteNamedClient,
@@ -42,46 +58,34 @@ from node.coordinator.run.commands.members import (
 )
 from node.coordinator.run.commands.operations import Fork, ForkAt, Pause, Resume, Revive, SkipStep, Terminate
 from node.coordinator.run.commands.payloads import DropPayloads, PayloadStored, PinPayload
-from node.coordinator.run.commands.questions import Say
 from node.coordinator.run.commands.reads import RecordRead
 from node.coordinator.run.commands.regions import SetHome
 from node.coordinator.run.commands.releases import (
+    ApplyCanaryVerdict,
     BeginRelease,
     CountSlow,
-    DropCounts,
-    JudgeRelease,
+    DropReleaseCounts,
     RollBack,
     SetLabel,
-    SetSlow,
+    SetSlowThreshold,
     SteerRelease,
-)
-from node.coordinator.run.commands.requests import (
-    AgreeTo,
-    AskMore,
-    CarryOut,
-    EndRequest,
-    ForgetCallKeys,
-    GoAhead,
-    HoldCall,
-    KeepAnswer,
-    Restate,
 )
 from node.coordinator.run.commands.tenants import (
     ApiTokensUsed,
-    CountDropped,
+    CountDroppedAttempt,
     CreateApiToken,
     DeleteSecret,
-    PutSealed,
+    PutVaultRow,
     ReportCalls,
     RevokeApiToken,
     SetQuota,
     StorePrincipal,
     SuspendAccess,
 )
-from node.coordinator.run.commands.uploads import NoteUploads
+from node.coordinator.run.commands.uploads import TrackClassifiedUploads
 from node.coordinator.run.commands.workflows import (
     Configure,
-    CountRefused,
+    CountRefusedStart,
     DeleteWorkflow,
     DropDefinitions,
     DropVersions,
@@ -89,7 +93,7 @@ from node.coordinator.run.commands.workflows import (
     RegisterWorkflow,
 )
 from node.coordinator.state import schema as tables
-from node.coordinator.state.commands import Batch, Command, Part, encode
+from node.coordinator.state.commands import Batch, BatchPart, Command, encode
 from node.coordinator.state.schema import Schema
 
 CORE: Final = Schema(
@@ -104,22 +108,25 @@ CORE: Final = Schema(
 
 __all__ = [
     "CORE",
-    "Admit",
-    "AgreeTo",
+    "AddChangeApproval",
+    "AdmitMember",
     "ApiTokensUsed",
-    "AskMore",
+    "ApplyCanaryVerdict",
+    "AttemptWithheld",
     "Batch",
+    "BatchPart",
     "BeginRelease",
     "Cancel",
-    "CarryOut",
+    "ClaimChangeRequest",
+    "CloseChangeRequest",
     "Command",
     "Completed",
     "Configure",
     "Continue",
     "ContinueChild",
-    "CountDropped",
+    "CountDroppedAttempt",
     "CountNodeTime",
-    "CountRefused",
+    "CountRefusedStart",
     "CountSlow",
     "CreateApiToken",
     "CreateToken",
@@ -128,67 +135,64 @@ __all__ = [
     "DeleteWorkflow",
     "DrainMember",
     "DrainMemberWithin",
-    "DropCounts",
     "DropDefinitions",
     "DropPayloads",
+    "DropReleaseCounts",
     "DropVersions",
-    "EndRequest",
+    "EraseChangeRequestKeys",
+    "ExpediteChangeRequest",
     "ForceBreaker",
-    "ForgetCallKeys",
     "Fork",
     "ForkAt",
-    "GoAhead",
-    "Grant",
-    "Held",
-    "HoldCall",
+    "GrantWrites",
     "Intervene",
-    "JudgeRelease",
-    "KeepAnswer",
     "Lost",
     "MemberDown",
     "MemberUp",
     "MoveBreaker",
-    "NoteProblem",
-    "NoteUploads",
     "ParkAttempts",
-    "Part",
     "Pause",
     "PauseMember",
     "PauseQueue",
     "PayloadStored",
     "PinPayload",
-    "PurgeLetters",
+    "PostApprovalMessage",
+    "PurgeDeadLettersCommand",
     "PutDefinition",
-    "PutSealed",
+    "PutVaultRow",
     "RaiseLevel",
+    "RecordBreakpointProblem",
     "RecordRead",
-    "RedriveLetters",
+    "RedriveDeadLettersCommand",
+    "RefreshRequestLogin",
     "RegisterWorkflow",
     "ReleaseAttempts",
     "RemoveMember",
     "ReportCalls",
-    "ResolveLetter",
-    "Restate",
+    "RequireMoreApprovals",
+    "ResolveDeadLetterCommand",
     "Resume",
     "Revive",
     "RevokeApiToken",
     "RevokeToken",
     "RollBack",
-    "Say",
     "SetHome",
     "SetLabel",
     "SetNamedClient",
     "SetQuota",
-    "SetSlow",
+    "SetSlowThreshold",
     "SetTrust",
     "Signal",
     "SkipStep",
     "Start",
     "SteerRelease",
+    "StoreChangeRequest",
+    "StoreChangeResponse",
     "StorePrincipal",
     "SuspendAccess",
     "Terminate",
     "TimerFired",
+    "TrackClassifiedUploads",
     "Withdrawn",
     "encode",
 ]

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from node.coordinator.operations import BreakerState, ForcedState
 from node.coordinator.run.transition import Transition
-from node.coordinator.state import breakers
-from node.coordinator.state.commands import Command, Own, Told
-from node.coordinator.state.effects import Answer
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.flow_control import breakers
 from node.coordinator.state.state import AttemptKey, Stage
 
 
-class MoveBreaker(Own, frozen=True, tag=60):
+class MoveBreaker(InternalCommand, frozen=True, tag=60):
     """Open a breaker, let a probe through, or close it; nothing if it has moved since `since` (0: closed), or is
     forced."""
 
@@ -22,13 +22,15 @@ class MoveBreaker(Own, frozen=True, tag=60):
     for_s: float
     reason: str
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         name = breakers.BreakerName(self.tenant, self.step_type, self.destination)
         row = t.state.breakers.rows.get(name.id)
         if (row.since if row is not None else 0.0) != self.since or (row is not None and row.forced):
             t.fx.breakers.append(name.id)
             return row
-        return _put_breaker(t, name.id, breakers.moved(row, name, self.to, t.now, self.for_s, self.reason))
+        return _put_breaker(
+            t, name.id, breakers.row_after_transition(row, name, self.to, t.now, self.for_s, self.reason)
+        )
 
 
 class ForceBreaker(Command, frozen=True, tag=61):
@@ -42,23 +44,23 @@ class ForceBreaker(Command, frozen=True, tag=61):
     reason: str
     claimed_by: str = ""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         name = breakers.BreakerName(self.tenant, self.step_type, self.destination)
         row = t.state.breakers.rows.get(name.id)
-        row = breakers.forced(row, name, self.to, t.now, self.by, self.reason, self.claimed_by)
+        row = breakers.row_after_override(row, name, self.to, t.now, self.by, self.reason, self.claimed_by)
         return _put_breaker(t, name.id, row)
 
-    def told(self) -> Told:
-        return Told("forceBreaker", f"{self.step_type} {self.destination}", self.to)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("forceBreaker", f"{self.step_type} {self.destination}", self.to)
 
 
-class ParkAttempts(Own, frozen=True, tag=62):
+class ParkAttempts(InternalCommand, frozen=True, tag=62):
     """These were not handed out: their breaker is open."""
 
     breaker: str
     attempts: list[AttemptKey]
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         for key in self.attempts:
             found = t.find(*key, ParkAttempts(self.breaker, [key]))
             if found is not None and found[3].stage == Stage.ACTIVE:
@@ -67,20 +69,20 @@ class ParkAttempts(Own, frozen=True, tag=62):
         return None
 
 
-class ReleaseAttempts(Own, frozen=True, tag=63):
+class ReleaseAttempts(InternalCommand, frozen=True, tag=63):
     """Some of what a breaker holds goes on, the oldest executions first. `count` 0: as many as one command may."""
 
     breaker: str
     count: int = 0
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         most = breakers.released_max
         t.release_from_breaker(self.breaker, min(self.count, most) if self.count > 0 else most)
         t.fx.released.append(self.breaker)
         return None
 
 
-def _put_breaker(t: Transition, id: str, row: breakers.Breaker | None) -> Answer:
+def _put_breaker(t: Transition, id: str, row: breakers.Breaker | None) -> CommandResponse:
     t.fx.breakers.append(id)
     if row is None:
         t.state.breakers.rows.drop(id)

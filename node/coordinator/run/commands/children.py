@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.coordinator.run.children import (
+from node.coordinator.run.lifecycle.children import (
     attach,
     continue_child,
     deliver,
@@ -10,31 +10,31 @@ from node.coordinator.run.children import (
     may_be_in_doubt,
     outcome_of,
 )
-from node.coordinator.run.legacy_retries import has_lost_shared_state
-from node.coordinator.run.loop_progress import CANNOT_CONTINUE
-from node.coordinator.run.retry_tracking import child_link, retried_by_person
-from node.coordinator.run.revival import revive, why_values_are_gone, why_writes_would_repeat
+from node.coordinator.run.retries.legacy_retries import has_lost_shared_state
+from node.coordinator.run.retries.loop_progress import CANNOT_CONTINUE
+from node.coordinator.run.retries.retry_tracking import child_link, retried_by_person
+from node.coordinator.run.retries.revival import revive, why_values_are_gone, why_writes_would_repeat
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Own
-from node.coordinator.state.effects import Answer, EndedChild
-from node.coordinator.state.levels import LEVEL_0_23
-from node.coordinator.state.program import Program
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.effects import CommandResponse, EndedChild
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL_0_23
 from node.coordinator.state.state import (
     Attempt,
-    Definition,
     Execution,
     Scope,
     Stage,
     State,
+    StoredDefinition,
     decode_execution,
     scope_at,
 )
-from workflow import codec
+from node.language import codec
 
 Waiting = tuple[Execution, Program, Scope, Attempt]
 
 
-class ContinueChild(Own, frozen=True, tag=43):
+class ContinueChild(InternalCommand, frozen=True, tag=43):
     """Continue a child from where it failed, or give its result to the parent if it has completed.
 
     `apply` cannot read the history, so the leader sends the child's `record`. If there is none, `problem` says why, or
@@ -46,7 +46,7 @@ class ContinueChild(Own, frozen=True, tag=43):
     record: bytes = b""
     problem: str = ""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         waiting = waiting_step(t.state, self.child)
         if waiting is None:
             return None
@@ -65,7 +65,9 @@ class ContinueChild(Own, frozen=True, tag=43):
             self._continue(t, waiting, child, definition)
         return None
 
-    def _continue(self, t: Transition, waiting: Waiting, child: Execution, definition: Definition) -> None:
+    def _continue(
+        self, t: Transition, waiting: Waiting, child: Execution, definition: StoredDefinition
+    ) -> None:
         x, program, scope, attempt = waiting
         link, limits = child_link(x, program, attempt.segment, scope.path), t.state.limits
         is_manual = link is not None and link.is_manual_retry

@@ -4,33 +4,37 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from node.coordinator.run.accounting import account
-from node.coordinator.run.breakpoints import BREAKPOINT_TIMER, end_breakpoint
-from node.coordinator.run.counting import (
-    decided_bytes,
+from node.coordinator.run.accounting import record_usage
+from node.coordinator.run.approvals.approval_quorum import (
     does_not_count,
-    is_spare,
-    needs_more,
+    is_surplus_vote,
+    needs_more_votes,
+    pending_vote_bytes,
     why_not_buffered,
 )
-from node.coordinator.run.decisions import may_come, place_of, waiting_for
-from node.coordinator.run.gate import GATE_TIMER, LATE_TIMER
-from node.coordinator.run.judged import enrol
-from node.coordinator.run.marking import give_row
-from node.coordinator.run.moves import LATER, Granted
-from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
-from node.coordinator.run.starters import starters_of
+from node.coordinator.run.approvals.decisions import may_still_wait, waiting_attempt_key, waiting_for
+from node.coordinator.run.interventions.breakpoints import BREAKPOINT_TIMER, end_breakpoint
+from node.coordinator.run.lifecycle.admission import GATE_TIMER, LATE_TIMER
+from node.coordinator.run.lifecycle.classification import create_key_row
+from node.coordinator.run.lifecycle.idempotency_keys import (
+    key_limit_refusal,
+    remember_key,
+    response_if_repeated,
+)
+from node.coordinator.run.lifecycle.triggers import trigger_rows_of
+from node.coordinator.run.recordings.recorded_events import LATER, WritesGranted
+from node.coordinator.run.releases.canary_counts import enrol_in_release
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Command, Own, Told
-from node.coordinator.state.effects import Accepted, Answer, Refused
-from node.coordinator.state.journal import Entry, Kind, operation_entry
-from node.coordinator.state.levels import LEVEL_0_23
-from node.coordinator.state.program import Program
-from node.coordinator.state.starter import Starter
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.resources.workflows import NO_DRAW
 from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, times_migrated
-from node.coordinator.state.usual import STAGE_ACTIVE, STAGE_QUEUED
-from node.coordinator.state.workflows import NO_DRAW
-from workflow.messages import NewKey, SegmentResult, StepError, Used
+from node.language.messages import NewDataKey, SegmentResult, StepError, UsageAmount
 
 MESSAGE_REFUSED: Final = "message_refused"
 
@@ -51,42 +55,42 @@ class Start(Command, frozen=True, tag=1, gc=False):
     digest: bytes = b""  # of what the key stands for
     keys: list[str] | None = None  # of policies; None: there are none, or they are computed of `context`
     trace: str = ""  # see trace_ids; with a `tracestate` from feature level 2 on
-    starter: Starter | None = None  # from feature level 4 on, as is `claim`
+    starter: TriggerOrigin | None = None  # from feature level 4 on, as is `claim`
     claim: bytes = b""  # what the starter's table wants to know of it
     by_admin: bool = False  # see `Execution.by_admin`; from feature level 5 on
-    row: NewKey | None = None  # of its marked values; from feature level 8 on
+    row: NewDataKey | None = None  # of its marked values; from feature level 8 on
     label: str = ""  # see `Execution`; from feature level 10 on, as is `draw`
     draw: int = NO_DRAW
     refused: str = ""  # why it fails before it begins, and only keeps its inputs; from feature level 11 on
     passes_budgets: bool = False  # it tells of one; from feature level 14 on
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         state = t.state
         if self.key is not None:  # before all else: the workflow may be another one by now, or gone
-            earlier = repeated(state, self)
+            earlier = response_if_repeated(state, self)
             if earlier is not None:
                 return earlier
         definition = state.definitions.get(self.plan)
         if definition is None:
-            return Refused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
         known = state.executions.get(self.id)
         if known is not None:
-            return Accepted(self.id, known, True)
-        missing = state.payloads.unknown(self.tenant, self.context)
+            return StartAccepted(self.id, known, True)
+        missing = state.payloads.reference_problem(self.tenant, self.context)
         if missing:
-            return Refused("payload_unknown", missing)
+            return CommandRefused("payload_unknown", missing)
         full = t.why_full(definition.program, self.tenant, self.workflow_id, self.id, self.context, self.keys)
-        refused = no_room_for_key(state, self) if self.key is not None else None
+        refused = key_limit_refusal(state, self) if self.key is not None else None
         if refused is not None:
             return refused
         starter = self.starter
         if starter is not None:
-            claimed = starters_of(state, starter).claim(t, self, starter, full)
-            if isinstance(claimed, Refused):
+            claimed = trigger_rows_of(state, starter).claim(t, self, starter, full)
+            if isinstance(claimed, CommandRefused):
                 return claimed
             starter = claimed
         elif full:
-            return Refused("overloaded", full, limit="concurrency.max")
+            return CommandRefused("overloaded", full, limit="concurrency.max")
         elif state.budgets and not self.passes_budgets:  # a starter's is held: nobody would send it again
             refused = t.refusal_by_budget(self.tenant, self.workflow_id, self.priority)
             if refused is not None:
@@ -110,9 +114,9 @@ class Start(Command, frozen=True, tag=1, gc=False):
         )
         if state.level >= 5:
             x.started_by, x.by_admin = (), self.by_admin
-            t.note_asker(x)
+            t.record_initiator(x)
         if self.row is not None:
-            give_row(t, x, self.row)
+            create_key_row(t, x, self.row)
         if self.refused:
             t.begin_recording(x)
             t.end(
@@ -121,27 +125,32 @@ class Start(Command, frozen=True, tag=1, gc=False):
                 "failed",
                 StepError(MESSAGE_REFUSED, self.refused, None, retryable=False),
             )
-            return Accepted(x.id, x)
+            return StartAccepted(x.id, x)
         if self.label:
-            enrol(t, x, self.label, self.draw)
+            enrol_in_release(t, x, self.label, self.draw)
         program = definition.program
-        is_plain = program.gate is None and program.pace is None and starter is None and self.row is None
-        t.begin_recording(x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.held))
+        is_plain = (
+            program.workflow_concurrency is None
+            and program.workflow_rate is None
+            and starter is None
+            and self.row is None
+        )
+        t.begin_recording(x, is_plain=is_plain and not (x.release or state.budgets or state.budgets.waiting))
         t.begin(x, program, passes_budgets=self.passes_budgets)
         if starter is not None:
-            starters_of(state, starter).accepted(t, x, starter)
-        return Accepted(x.id, x)
+            trigger_rows_of(state, starter).accepted(t, x, starter)
+        return StartAccepted(x.id, x)
 
-    def told(self) -> Told:
+    def audit_description(self) -> AuditDescription:
         by = (
             f" for {self.starter.table.removesuffix('s')} {self.starter.name}"
             if self.starter is not None
             else ""
         )
-        return Told("startExecution", self.id, self.workflow_id + by)
+        return AuditDescription("startExecution", self.id, self.workflow_id + by)
 
 
-class _OfAttempt(Own, frozen=True):
+class _AttemptCommand(InternalCommand, frozen=True):
     """About one attempt: what they all begin with."""
 
     id: str
@@ -155,15 +164,15 @@ class _OfAttempt(Own, frozen=True):
         return found if found is not None and found[3].stage == Stage.ACTIVE else None
 
 
-class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
+class Completed(_AttemptCommand, frozen=True, tag=2, gc=False):
     """An attempt reported. Valid only while it is the current one."""
 
     result: SegmentResult
     heartbeat: bytes | None = None  # details of its last one, for the attempt that follows a failure
     node: str | None = None  # that ran it; from feature level 13 on
-    held_us: Used = 0  # as `Occupied` has it; from feature level 14 on
+    held_us: UsageAmount = 0  # as `Occupied` has it; from feature level 14 on
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         result = self.result
         is_done = result.error is None and result.wait is None and result.spawn is None
         is_usual = is_done and not self.path and self.heartbeat is None
@@ -194,7 +203,7 @@ class Completed(_OfAttempt, frozen=True, tag=2, gc=False):
         return None
 
 
-class Lost(_OfAttempt, frozen=True, tag=3):
+class Lost(_AttemptCommand, frozen=True, tag=3):
     """An attempt ended without a result, and may have run. `at_fault`: it took its runner with it."""
 
     code: str
@@ -202,44 +211,44 @@ class Lost(_OfAttempt, frozen=True, tag=3):
     at_fault: bool
     heartbeat: bytes | None = None
     node: str | None = None  # that had it, where that is known; from feature level 13 on
-    held_us: Used = 0  # from its hand-out on; from feature level 14 on
+    held_us: UsageAmount = 0  # from its hand-out on; from feature level 14 on
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
         if found is not None:
             error = StepError(self.code, self.reason, None)
             if self.heartbeat is not None:
                 found[3].heartbeat = self.heartbeat
             found[3].node = self.node
-            account(t, *found, None, self.held_us, is_lost=True)
+            record_usage(t, *found, None, self.held_us, is_lost=True)
             t.lose(*found, error, at_fault=self.at_fault)
         return None
 
 
-class Withdrawn(_OfAttempt, frozen=True, tag=4):
+class Withdrawn(_AttemptCommand, frozen=True, tag=4):
     """An attempt of an ending execution was never handed out."""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
         if found is not None:
             t.withdraw(*found)
         return None
 
 
-class Held(_OfAttempt, frozen=True, tag=33):
+class AttemptWithheld(_AttemptCommand, frozen=True, tag=33):
     """An attempt of a paused execution was never handed out."""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         found = self.active(t)
         if found is not None:
-            t.hold_back(*found)
+            t.return_undispatched(*found)
         return None
 
 
-class TimerFired(_OfAttempt, frozen=True, tag=5):
+class TimerFired(_AttemptCommand, frozen=True, tag=5):
     """The `due` of an attempt, or of its question, has come; segment -1: the execution's own deadline."""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         if self.segment == BREAKPOINT_TIMER:
             end_breakpoint(t, self.id)
             return None
@@ -248,13 +257,13 @@ class TimerFired(_OfAttempt, frozen=True, tag=5):
             if x is not None and x.starter is not None and x.late_at:
                 t.touch(x)
                 x.late_at = 0.0
-                starters_of(t.state, x.starter).late(t, x, x.starter)
+                trigger_rows_of(t.state, x.starter).late(t, x, x.starter)
             return None
         if self.segment == GATE_TIMER:
             x = t.state.executions.get(self.id)
             if x is not None:
                 t.touch(x)
-                t.pace_due(x, t.state.definitions[x.plan].program)
+                t.admit_after_rate(x, t.state.definitions[x.plan].program)
             return None
         if self.segment < 0:
             x = t.state.executions.get(self.id)
@@ -274,22 +283,22 @@ class TimerFired(_OfAttempt, frozen=True, tag=5):
         return None
 
 
-class Grant(Own, frozen=True, tag=6):
+class GrantWrites(InternalCommand, frozen=True, tag=6):
     """Write attempts above the window may be dispatched now."""
 
     attempts: list[AttemptKey]
 
-    def apply(self, t: Transition) -> Answer:
-        moves: dict[str, Granted] = {}
+    def apply(self, t: Transition) -> CommandResponse:
+        events: dict[str, WritesGranted] = {}
         for id, segment, path, number in self.attempts:
             found = t.find(id, segment, path, number, LATER)
             if found is None or found[3].stage != STAGE_QUEUED:
                 continue
-            if id in moves:
-                moves[id].steps += ((segment, path),)
+            if id in events:
+                events[id].steps += ((segment, path),)
             elif found[0].recording:
-                moves[id] = Granted(t.now, None, [(segment, path)])
-                t.record(found[0], moves[id])
+                events[id] = WritesGranted(t.now, None, [(segment, path)])
+                t.record(found[0], events[id])
             t.grant(*found)
         return None
 
@@ -300,22 +309,22 @@ class Cancel(Command, frozen=True, tag=7):
     id: str
     reason: str
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
         if x is None:
-            return Refused("not_found", f"execution {self.id} is not running")
+            return CommandRefused("not_found", f"execution {self.id} is not running")
         t.touch(x, self)
         if x.ending:
             x.stopped_by_parent = False
             return x
-        x.journal.append(Entry(Kind.CANCELLING, t.now, text=self.reason))
+        x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=self.reason))
         text = f"cancelled: {self.reason}" if self.reason else "cancelled"
         error = StepError("cancelled", text, None, retryable=False)
         t.end(x, t.state.definitions[x.plan].program, "cancelled", error)
         return x
 
-    def told(self) -> Told:
-        return Told("cancelExecution", self.id)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("cancelExecution", self.id)
 
 
 class Signal(Command, frozen=True, tag=8):
@@ -336,43 +345,45 @@ class Signal(Command, frozen=True, tag=8):
     segments: list[int] | None = None  # None: any name will do
     migrations: int = 0  # `times_migrated` when it was judged; from feature level 10 on
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         x = t.state.executions.get(self.id)
         if x is None or x.ending:
-            return Refused("conflict", f"execution {self.id} takes no more signals")
+            return CommandRefused("conflict", f"execution {self.id} takes no more signals")
         limits = t.state.limits
-        missing = t.state.payloads.unknown(x.tenant, self.payload)
+        missing = t.state.payloads.reference_problem(x.tenant, self.payload)
         if missing:
-            return Refused("payload_unknown", missing)
+            return CommandRefused("payload_unknown", missing)
         if self.key is not None and x.signal_ids is not None and self.key in x.signal_ids:
             return x
         if self.migrations != times_migrated(x):
-            return Refused("conflict", f"execution {x.id} has migrated meanwhile: send the signal again")
+            return CommandRefused(
+                "conflict", f"execution {x.id} has migrated meanwhile: send the signal again"
+            )
         waiting = sum(map(len, x.signals.values())) if x.signals else 0
         if waiting >= limits.signals_max:
-            return Refused(
+            return CommandRefused(
                 "overloaded", f"execution {x.id} has {waiting} unread signals", limit="signals_max"
             )
         if (
             x.held + len(self.payload) > limits.signal_bytes_max
         ):  # else they fit: they are a part of what it holds
-            held = sum(len(payload) for queue in (x.signals or {}).values() for payload in queue)
-            if held + len(self.payload) > limits.signal_bytes_max:
-                text = f"execution {x.id} has {held} bytes of unread signals"
-                return Refused("overloaded", text, limit="signal_bytes_max")
+            stored_bytes = sum(len(payload) for queue in (x.signals or {}).values() for payload in queue)
+            if stored_bytes + len(self.payload) > limits.signal_bytes_max:
+                text = f"execution {x.id} has {stored_bytes} bytes of unread signals"
+                return CommandRefused("overloaded", text, limit="signal_bytes_max")
         program = t.state.definitions[x.plan].program
         to = None
         if self.to is not None:
             places = waiting_for(x, self.name)
-            to = next((each for each in places if place_of(*each) == self.to), None)
+            to = next((each for each in places if waiting_attempt_key(*each) == self.to), None)
         if to is None and not _is_awaited(x, program, self):
-            return Refused("conflict", f"what waited for signal {self.name} has gone on meanwhile")
+            return CommandRefused("conflict", f"what waited for signal {self.name} has gone on meanwhile")
         if to is None and t.state.level >= LEVEL_0_23:
             problem = why_not_buffered(x, program, self.name, self.segments or (), self.by)
             if problem is not None:
-                return Refused("conflict", problem)
+                return CommandRefused("conflict", problem)
         refused = (
-            _uncountable(x, program, self, to, limits.signal_bytes_max) if program.plan.deciders else None
+            _vote_refusal(x, program, self, to, limits.signal_bytes_max) if program.plan.deciders else None
         )
         if refused is not None:
             return refused
@@ -384,34 +395,38 @@ class Signal(Command, frozen=True, tag=8):
                 del x.signal_ids[next(iter(x.signal_ids))]  # the oldest: repetitions come soon
         about: dict[str, Any] = {"name": self.name, "by": self.by, "_key": self.key}
         entry = operation_entry(t.now, "signal_received", **about) if self.by else None
-        x.journal.append(entry or Entry(Kind.SIGNALLED, t.now, text=self.name))
+        x.journal.append(entry or JournalEntry(EntryKind.SIGNALLED, t.now, text=self.name))
         t.signal(x, program, self.name, self.payload, to)
         return x
 
-    def told(self) -> Told:
-        return Told("signalExecution", self.id, self.name)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("signalExecution", self.id, self.name)
 
 
-def _uncountable(
+def _vote_refusal(
     x: Execution, program: Program, command: Signal, to: tuple[Scope, Attempt] | None, bytes_max: int
-) -> Refused | None:
+) -> CommandRefused | None:
     """Why a decision cannot be counted: the same person has decided since the leader judged it, or too much is kept."""
-    taker = to or next(waiting_for(x, command.name), None)
-    if taker is None:
+    receiver = to or next(waiting_for(x, command.name), None)
+    if receiver is None:
         segments = command.segments
-        is_late = segments is not None and is_spare(x, program, command.name, segments, command.by)
+        is_late = segments is not None and is_surplus_vote(x, program, command.name, segments, command.by)
     else:
-        is_late = does_not_count(x, program, taker[1], command.payload)
+        is_late = does_not_count(x, program, receiver[1], command.payload)
     if is_late:
-        return Refused("conflict", f"who has decided {command.name} is another matter by now")
+        return CommandRefused("conflict", f"who has decided {command.name} is another matter by now")
     size = len(command.payload)
-    if taker is None or x.held + size <= bytes_max or not needs_more(program, taker[1], command.payload):
+    if (
+        receiver is None
+        or x.held + size <= bytes_max
+        or not needs_more_votes(program, receiver[1], command.payload)
+    ):
         return None  # the last one always fits: it frees what the others take
-    held = decided_bytes(x)
-    if held + size <= bytes_max:
+    stored_bytes = pending_vote_bytes(x)
+    if stored_bytes + size <= bytes_max:
         return None
-    text = f"execution {x.id} has {held} bytes of decisions that wait for others"
-    return Refused("overloaded", text, limit="signal_bytes_max")
+    text = f"execution {x.id} has {stored_bytes} bytes of decisions that wait for others"
+    return CommandRefused("overloaded", text, limit="signal_bytes_max")
 
 
 def _is_awaited(x: Execution, program: Program, command: Signal) -> bool:
@@ -420,4 +435,4 @@ def _is_awaited(x: Execution, program: Program, command: Signal) -> bool:
         return False
     if command.segments is None or next(waiting_for(x, command.name), None) is not None:
         return True
-    return any(may_come(x, program, segment) for segment in command.segments)
+    return any(may_still_wait(x, program, segment) for segment in command.segments)

@@ -9,16 +9,28 @@ from __future__ import annotations
 import re
 from typing import Final, Literal
 
-from node.coordinator.run.commands.letters import PurgeLetters, RedriveLetters, ResolveLetter
+from node.coordinator.run.commands.dead_letters import (
+    PurgeDeadLettersCommand,
+    RedriveDeadLettersCommand,
+    ResolveDeadLetterCommand,
+)
 from node.coordinator.run.commands.operations import Fork, ForkAt, Revive, SkipStep
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.audit_records import AuditRecord
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.effects import Answer
-from node.coordinator.state.levels import LEVEL_0_23
+from node.coordinator.state.audit.audit_records import AuditRecord
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.feature_levels import LEVEL_0_23
 
 InterventionKind = Literal["edited_input", "supplied_result", "skip", "purge", "changed_fork", "migration"]
-Wrapped = SkipStep | Revive | RedriveLetters | PurgeLetters | ResolveLetter | Fork | ForkAt
+Wrapped = (
+    SkipStep
+    | Revive
+    | RedriveDeadLettersCommand
+    | PurgeDeadLettersCommand
+    | ResolveDeadLetterCommand
+    | Fork
+    | ForkAt
+)
 
 KINDS_BY_ACTION: Final[dict[str, InterventionKind]] = {
     "continueExecution": "edited_input",
@@ -46,12 +58,12 @@ class Intervene(Command, frozen=True, tag=485):
     command: Wrapped
     about: str
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         return self.command.apply(t)
 
-    def told(self) -> Told:
-        told = self.command.told()._replace(about=self.about)
-        return told._replace(action="skipStep") if isinstance(self.command, Revive) else told
+    def audit_description(self) -> AuditDescription:
+        description = self.command.audit_description()._replace(about=self.about)
+        return description._replace(action="skipStep") if isinstance(self.command, Revive) else description
 
 
 def as_intervention(command: Wrapped, about: str, level: int) -> Command:

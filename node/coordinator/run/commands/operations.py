@@ -8,33 +8,43 @@ from __future__ import annotations
 
 from typing import Any
 
-from node.coordinator.run.marking import give_row, why_closed
-from node.coordinator.run.moves import Inherited
-from node.coordinator.run.operations import asked, cannot_skip, is_repetition, remember, segment_of
-from node.coordinator.run.request_keys import no_room_for_key, remember_key, repeated
-from node.coordinator.run.retry_tracking import resolved_by_person, retried_by_person
-from node.coordinator.run.revival import revive, why_values_are_gone
+from node.coordinator.run.interventions.operation_rules import (
+    attribution_of,
+    cannot_skip,
+    is_repetition,
+    remember_operation,
+    segment_of,
+)
+from node.coordinator.run.lifecycle.classification import create_key_row, why_keys_unusable
+from node.coordinator.run.lifecycle.idempotency_keys import (
+    key_limit_refusal,
+    remember_key,
+    response_if_repeated,
+)
+from node.coordinator.run.recordings.recorded_events import InheritedValues
+from node.coordinator.run.retries.retry_tracking import resolved_by_person, retried_by_person
+from node.coordinator.run.retries.revival import revive, why_values_are_gone
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.effects import Accepted, Answer, Refused
-from node.coordinator.state.journal import Entry, Kind, operation_entry
-from node.coordinator.state.levels import LEVEL_0_23, RECORDING_LEVEL
-from node.coordinator.state.members import Paused
-from node.coordinator.state.program import Program
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL_0_23, RECORDING_LEVEL
 from node.coordinator.state.state import (
     PHASE_MASK,
     Execution,
-    Phase,
+    SegmentPhase,
     Stage,
     decode_execution,
     scope_at,
     times_migrated,
     values_of,
 )
-from workflow.messages import NewKey, StepError
+from node.language.messages import NewDataKey, StepError
 
 
-class _OfExecution(Command, frozen=True):
+class _OperatorCommand(Command, frozen=True):
     """What an operator asks of one execution. `key`: of the operation; a repetition under it changes nothing."""
 
     id: str
@@ -44,64 +54,66 @@ class _OfExecution(Command, frozen=True):
     claimed_by: str = ""  # who else they said to be; here and below from feature level 2 on
 
 
-class Pause(_OfExecution, frozen=True, tag=30):
+class Pause(_OperatorCommand, frozen=True, tag=30):
     """Hand out nothing more of an execution."""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
-        if isinstance(x, Refused) or is_repetition(x, self.key) or x.paused is not None:
+        if isinstance(x, CommandRefused) or is_repetition(x, self.key) or x.paused is not None:
             return x
         if x.ending:
-            return Refused("conflict", f"execution {x.id} is ending ({x.ending}); it cannot be paused")
+            return CommandRefused("conflict", f"execution {x.id} is ending ({x.ending}); it cannot be paused")
         t.touch(x, self)
-        remember(x, self.key)
-        entry = operation_entry(t.now, "execution_paused", **asked(self))
+        remember_operation(x, self.key)
+        entry = operation_entry(t.now, "execution_paused", **attribution_of(self))
         x.journal.append(entry)
-        t.pause(x, t.state.definitions[x.plan].program, Paused(t.now, self.by, self.reason, self.claimed_by))
+        t.pause(
+            x, t.state.definitions[x.plan].program, PauseInfo(t.now, self.by, self.reason, self.claimed_by)
+        )
         return x
 
-    def told(self) -> Told:
-        return Told("pauseExecution", self.id)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("pauseExecution", self.id)
 
 
-class Resume(_OfExecution, frozen=True, tag=31):
+class Resume(_OperatorCommand, frozen=True, tag=31):
     """Hand out again."""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
-        if isinstance(x, Refused) or is_repetition(x, self.key):
+        if isinstance(x, CommandRefused) or is_repetition(x, self.key):
             return x
         if x.paused is None:
-            return Refused("conflict", f"execution {x.id} is not paused")
+            return CommandRefused("conflict", f"execution {x.id} is not paused")
         t.touch(x, self)
-        remember(x, self.key)
-        entry = operation_entry(t.now, "execution_resumed", **asked(self))
+        remember_operation(x, self.key)
+        entry = operation_entry(t.now, "execution_resumed", **attribution_of(self))
         x.journal.append(entry)
         t.unpause(x, t.state.definitions[x.plan].program)
         return x
 
-    def told(self) -> Told:
-        return Told("resumeExecution", self.id)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("resumeExecution", self.id)
 
 
-class Terminate(_OfExecution, frozen=True, tag=32):
+class Terminate(_OperatorCommand, frozen=True, tag=32):
     """End an execution now, with those that it waits for; reports that come later find nothing."""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
-        if isinstance(x, Refused):
+        if isinstance(x, CommandRefused):
             return x
         t.touch(x, self)
-        remember(x, self.key)
-        entry = operation_entry(t.now, "execution_terminating", **asked(self))
+        remember_operation(x, self.key)
+        entry = operation_entry(t.now, "execution_terminating", **attribution_of(self))
         x.journal.append(entry)
         text = f"terminated: {self.reason}" if self.reason else "terminated"
         error = StepError("terminated", text, None, retryable=False)
         t.terminate(x, t.state.definitions[x.plan].program, error)
         return x
 
-    def told(self) -> Told:
-        return Told("terminateExecution", self.id)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("terminateExecution", self.id)
 
 
 class Revive(Command, frozen=True, tag=34):
@@ -116,33 +128,33 @@ class Revive(Command, frozen=True, tag=34):
     value: bytes = b""
     claimed_by: str = ""
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         state = t.state
         known = state.executions.get(self.id)
         if known is not None:
             if is_repetition(known, self.key):
                 return known
-            return Refused("conflict", f"execution {self.id} is not failed: it is live again")
+            return CommandRefused("conflict", f"execution {self.id} is not failed: it is live again")
         x = decode_execution(self.record)
         definition = state.definitions.get(x.plan)
         if definition is None:
-            return Refused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
         if missing := why_values_are_gone(state, x, self.value):
-            return Refused("conflict", f"execution {x.id} cannot go on: {missing}")
+            return CommandRefused("conflict", f"execution {x.id} cannot go on: {missing}")
         program = definition.program
-        revive(t, x, definition, asked(self))
+        revive(t, x, definition, attribution_of(self))
         retried_by_person(x)
-        t.note_asker(x)
-        remember(x, self.key)
+        t.record_initiator(x)
+        remember_operation(x, self.key)
         if self.step >= 0:
             segment = segment_of(program, self.step)
             local = program.local[segment]
-            x.phases[local] = Phase.DONE
-            t.hold(x, len(self.value) - len(x.outputs.get(self.step, b"")))
-            t.refer(x, self.value)
+            x.phases[local] = SegmentPhase.DONE
+            t.count_bytes(x, len(self.value) - len(x.outputs.get(self.step, b"")))
+            t.retain_payloads(x, self.value)
             x.outputs[self.step] = self.value
             if state.level >= 3:
-                t.forget_loop(x, x, segment)  # what its items have done counts no more
+                t.discard_loop_progress(x, x, segment)  # what its items have done counts no more
             resolved_by_person(x, program, segment, ())
             _record_skip(t, x, program, segment, (), self)
         if x.starter is not None and not any(x.phases):
@@ -151,8 +163,8 @@ class Revive(Command, frozen=True, tag=34):
             t.begin_again(x, program)
         return x
 
-    def told(self) -> Told:
-        return Told("retryExecution", self.id)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("retryExecution", self.id)
 
 
 class SkipStep(Command, frozen=True, tag=35):
@@ -168,37 +180,39 @@ class SkipStep(Command, frozen=True, tag=35):
     claimed_by: str = ""
     migrations: int = 0  # `times_migrated` when `step` was looked up; from feature level 10 on
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         x = _live(t, self.id)
-        if isinstance(x, Refused) or is_repetition(x, self.key):
+        if isinstance(x, CommandRefused) or is_repetition(x, self.key):
             return x
         if self.migrations != times_migrated(x):
-            return Refused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
+            return CommandRefused("conflict", f"execution {x.id} has migrated meanwhile: ask again")
         program = t.state.definitions[x.plan].program
         refusal = cannot_skip(x, program, self.step, self.path)
         if refusal is not None:
-            return Refused("conflict", refusal)
-        missing = t.state.payloads.unknown(x.tenant, self.value)
+            return CommandRefused("conflict", refusal)
+        missing = t.state.payloads.reference_problem(x.tenant, self.value)
         if missing:
-            return Refused("payload_unknown", missing)
+            return CommandRefused("payload_unknown", missing)
         segment = segment_of(program, self.step)
         scope = scope_at(x, program, segment, self.path)
         assert scope is not None, "it can be skipped"
         t.touch(x, self)
-        remember(x, self.key)
+        remember_operation(x, self.key)
         attempt = scope.attempts[segment]
         is_alone = len(program.segments[segment].steps) == 1
         if attempt.stage == Stage.BREAKPOINT and (
             not is_alone or program.cannot_resolve(segment, scope.outputs)
         ):
-            t.go_on(x, program, scope, attempt, asked(self), result=self.value)  # a runner does the rest
+            t.continue_from_breakpoint(
+                x, program, scope, attempt, attribution_of(self), result=self.value
+            )  # a runner does the rest
             return x
         _record_skip(t, x, program, segment, self.path, self)
-        t.give(x, program, scope, attempt, self.value)
+        t.supply_result(x, program, scope, attempt, self.value)
         return x
 
-    def told(self) -> Told:
-        return Told("skipStep", self.id, f"step {self.step}")
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("skipStep", self.id, f"step {self.step}")
 
 
 class Fork(Command, frozen=True, tag=36):
@@ -213,54 +227,56 @@ class Fork(Command, frozen=True, tag=36):
     key: str | None = None  # idempotency key, as of a start
     digest: bytes = b""
     claimed_by: str = ""
-    row: NewKey | None = None  # of its marked values; from feature level 8 on
+    row: NewDataKey | None = None  # of its marked values; from feature level 8 on
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         state = t.state
         known = state.executions.get(self.id)
         if known is not None:
-            return Accepted(self.id, known, True)
+            return StartAccepted(self.id, known, True)
         x = decode_execution(self.record)
         definition = state.definitions.get(x.plan)
         if definition is None:
-            return Refused("definition_unknown", "the definition is not stored; send it along")
-        missing = state.payloads.unknown(x.tenant, *values_of(x))
+            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
+        missing = state.payloads.reference_problem(x.tenant, *values_of(x))
         if missing:
-            return Refused("payload_unknown", missing)
-        answer = repeated(state, self) if self.key is not None else None
-        answer = answer or no_room_for_key(state, self)
-        answer = answer or t.refusal_by_budget(x.tenant, x.workflow_id, x.priority)
-        answer = answer or self._refusal(t, x, definition.program)
-        if answer is not None:
-            return answer
-        if closed := why_closed(state, x.key_rows or ()):
-            return Refused("conflict", f"execution {x.origin} cannot be forked: {closed}")
+            return CommandRefused("payload_unknown", missing)
+        response = response_if_repeated(state, self) if self.key is not None else None
+        response = response or key_limit_refusal(state, self)
+        response = response or t.refusal_by_budget(x.tenant, x.workflow_id, x.priority)
+        response = response or self._refusal(t, x, definition.program)
+        if response is not None:
+            return response
+        if closed := why_keys_unusable(state, x.key_rows or ()):
+            return CommandRefused("conflict", f"execution {x.origin} cannot be forked: {closed}")
         remember_key(state, self)
         x.created_at = t.now
-        entry = operation_entry(t.now, "execution_forked", origin=x.origin, **self._about(), **asked(self))
-        entries = [Entry(Kind.ACCEPTED, t.now), entry]
+        entry = operation_entry(
+            t.now, "execution_forked", origin=x.origin, **self._history_details(), **attribution_of(self)
+        )
+        entries = [JournalEntry(EntryKind.ACCEPTED, t.now), entry]
         x.journal = entries + x.journal
         x.recording = 0
         x.has_retry_state = state.level >= LEVEL_0_23
-        t.bring(x, definition)
+        t.make_live(x, definition)
         if self.row is not None:
-            give_row(t, x, self.row, around=self.row.follows)
-        t.note_asker(x)
+            create_key_row(t, x, self.row, enclosing_row=self.row.follows)
+        t.record_initiator(x)
         self._begin(t, x, definition.program)
-        return Accepted(x.id, x)
+        return StartAccepted(x.id, x)
 
-    def _refusal(self, t: Transition, x: Execution, program: Program) -> Refused | None:
+    def _refusal(self, t: Transition, x: Execution, program: Program) -> CommandRefused | None:
         return None
 
-    def _about(self) -> dict[str, Any]:
+    def _history_details(self) -> dict[str, Any]:
         return {"step": self.step}
 
     def _begin(self, t: Transition, x: Execution, program: Program) -> None:
         t.begin_recording(x)
         t.begin_fork(x, program)
 
-    def told(self) -> Told:
-        return Told("forkExecution", self.id, f"step {self.step}")
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("forkExecution", self.id, f"step {self.step}")
 
 
 class ForkAt(Fork, frozen=True, tag=396):
@@ -272,15 +288,15 @@ class ForkAt(Fork, frozen=True, tag=396):
     is_paused: bool = False
     kept: int = 0  # results, for the history
     given: tuple[str, ...] = ()  # names of those that somebody has given
-    inherited: Inherited | None = None
+    inherited: InheritedValues | None = None
 
-    def _refusal(self, t: Transition, x: Execution, program: Program) -> Refused | None:
+    def _refusal(self, t: Transition, x: Execution, program: Program) -> CommandRefused | None:
         if self.at is None:
             return None
         full = t.why_full(program, x.tenant, x.workflow_id, x.id, x.context, x.keys)
-        return Refused("overloaded", full, limit="concurrency.max") if full else None
+        return CommandRefused("overloaded", full, limit="concurrency.max") if full else None
 
-    def _about(self) -> dict[str, Any]:
+    def _history_details(self) -> dict[str, Any]:
         if self.at is None:
             return {"step": self.step}
         return {"step": self.step, "at": self.at, "kept": self.kept, "given": self.given or None}
@@ -288,29 +304,31 @@ class ForkAt(Fork, frozen=True, tag=396):
     def _begin(self, t: Transition, x: Execution, program: Program) -> None:
         t.begin_recording(x, self.inherited)
         for each in self.inherited.settled if self.inherited else ():
-            t.refer(x, each.value or b"")
+            t.retain_payloads(x, each.value or b"")
         for loop in self.inherited.spawned if self.inherited else ():
             for value in (*loop.spawn.items, loop.spawn.carry or b""):
-                t.refer(x, value)
+                t.retain_payloads(x, value)
         if self.is_paused:
-            x.journal.append(operation_entry(t.now, "execution_paused", **asked(self)))
-            x.paused = Paused(t.now, self.by, self.reason, self.claimed_by)
+            x.journal.append(operation_entry(t.now, "execution_paused", **attribution_of(self)))
+            x.paused = PauseInfo(t.now, self.by, self.reason, self.claimed_by)
         if self.at is None:
             t.begin_fork(x, program)
             return
-        x.unresolved = sum([phase & PHASE_MASK == Phase.UNRESOLVED for phase in x.phases])
+        x.unresolved = sum([phase & PHASE_MASK == SegmentPhase.UNRESOLVED for phase in x.phases])
         if not x.unresolved:
             x.paused = None
-        t.limit_time(x)
+        t.start_timeout(x)
         t.begin(x, program)
 
-    def told(self) -> Told:
-        return Told("forkExecution", self.id, f"step {self.step}" if self.at is None else f"event {self.at}")
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription(
+            "forkExecution", self.id, f"step {self.step}" if self.at is None else f"event {self.at}"
+        )
 
 
-def _live(t: Transition, id: str) -> Execution | Refused:
+def _live(t: Transition, id: str) -> Execution | CommandRefused:
     x = t.state.executions.get(id)
-    return x if x is not None else Refused("not_found", f"execution {id} is not running")
+    return x if x is not None else CommandRefused("not_found", f"execution {id} is not running")
 
 
 def _record_skip(
@@ -322,5 +340,7 @@ def _record_skip(
     command: Revive | SkipStep,
 ) -> None:
     step = program.last_steps[segment]
-    entry = operation_entry(t.now, "step_skipped", path=path, given=True, step=step, **asked(command))
+    entry = operation_entry(
+        t.now, "step_skipped", path=path, given=True, step=step, **attribution_of(command)
+    )
     x.journal.append(entry)

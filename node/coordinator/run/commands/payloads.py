@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from node.caller import DEFAULT_TENANT
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.access import NO_QUOTA
-from node.coordinator.state.commands import Command, Own, Told
-from node.coordinator.state.effects import Answer
-from node.coordinator.state.payloads import PIN_KEEP_S_MAX
-from node.values.references import Manifest, split_hashes
+from node.coordinator.state.auth.access import NO_QUOTA
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.resources.payloads import PIN_KEEP_S_MAX
+from node.values.references import PayloadManifest, split_hashes
 
 
-class PinPayload(Own, frozen=True, tag=50):
+class PinPayload(InternalCommand, frozen=True, tag=50):
     """Chunks of this payload may be stored until then; see state/payloads.py."""
 
     size: int
@@ -20,11 +20,11 @@ class PinPayload(Own, frozen=True, tag=50):
     keep_s: float
     tenant: str = DEFAULT_TENANT
 
-    def apply(self, t: Transition) -> Answer:
-        manifest = Manifest(self.size, self.head, split_hashes(self.chunks), self.tenant)
+    def apply(self, t: Transition) -> CommandResponse:
+        manifest = PayloadManifest(self.size, self.head, split_hashes(self.chunks), self.tenant)
         limits = t.state.limits.payloads
         quota = t.state.access.quotas.get(self.tenant, NO_QUOTA).payload_bytes_max
-        return t.state.payloads.pin(manifest, _kept_until(t, self), limits, quota)
+        return t.state.payloads.pin(manifest, _retained_until(t, self), limits, quota)
 
 
 class PayloadStored(Command, frozen=True, tag=51):
@@ -33,21 +33,21 @@ class PayloadStored(Command, frozen=True, tag=51):
     hash: bytes
     keep_s: float
 
-    def apply(self, t: Transition) -> Answer:
-        return t.state.payloads.store(self.hash, _kept_until(t, self))
+    def apply(self, t: Transition) -> CommandResponse:
+        return t.state.payloads.store(self.hash, _retained_until(t, self))
 
-    def told(self) -> Told:
-        return Told("putPayload", self.hash.hex())
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putPayload", self.hash.hex())
 
 
-class DropPayloads(Own, frozen=True, tag=52):
+class DropPayloads(InternalCommand, frozen=True, tag=52):
     """Delete those of these that nothing needs any more."""
 
     hashes: list[bytes]
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         return t.state.payloads.drop(t.state.unheld_payloads(self.hashes), t.now)
 
 
-def _kept_until(t: Transition, command: PinPayload | PayloadStored) -> float:
+def _retained_until(t: Transition, command: PinPayload | PayloadStored) -> float:
     return t.now + min(max(0.0, command.keep_s), PIN_KEEP_S_MAX)  # in this order: what is no number gives 0

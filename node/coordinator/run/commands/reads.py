@@ -7,22 +7,22 @@ from typing import Final
 from msgspec import Struct
 
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.effects import Recorded
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.effects import FeatureRecord
 from node.coordinator.state.tables import encode
-from node.values.marked import Classes, joined
+from node.values.classified_format import DataClasses, merge_classes
 
-READS: Final = "read/"
+READ_LOG_PREFIX: Final = "read/"
 """Before the execution, or the row of a kept value: the owner of such lines."""
 _LINES_BITS: Final = 20  # of one batch
 
 
-class Read(Struct, frozen=True, array_like=True):
+class ClassifiedDataRead(Struct, frozen=True, array_like=True):
     """Somebody has seen values of these classes. It belongs to the execution, or the kept value."""
 
     at: float
     who: str
-    classes: Classes
+    classes: DataClasses
     why: str
     request: str
 
@@ -31,17 +31,17 @@ class RecordRead(Command, frozen=True, tag=178):
     """The caller is about to see these classes, by execution."""
 
     feature_level = 8
-    seen: dict[str, Classes]
+    seen: dict[str, DataClasses]
     why: str
 
     def apply(self, t: Transition) -> None:
         who, request = (t.caller.subject, t.caller.request_id) if t.caller is not None else ("", "")
         for owner, classes in self.seen.items():
             line = (t.state.audit.number << _LINES_BITS) + len(t.fx.recorded)
-            read = encode(Read(t.now, who, classes, self.why, request))
-            t.fx.recorded.append(Recorded(READS + owner, line, t.state.accepted, t.now, read))
+            read = encode(ClassifiedDataRead(t.now, who, classes, self.why, request))
+            t.fx.recorded.append(FeatureRecord(READ_LOG_PREFIX + owner, line, t.state.accepted, t.now, read))
 
-    def told(self) -> Told:
+    def audit_description(self) -> AuditDescription:
         more = f" and {len(self.seen) - 1} more" if len(self.seen) > 1 else ""
-        about = ", ".join(joined(*self.seen.values())) + (f": {self.why}" if self.why else "")
-        return Told("readData", next(iter(self.seen), "") + more, about)
+        about = ", ".join(merge_classes(*self.seen.values())) + (f": {self.why}" if self.why else "")
+        return AuditDescription("readData", next(iter(self.seen), "") + more, about)

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Own
-from node.coordinator.state.levels import REGIONS_LEVEL
-from node.coordinator.state.regions import Home
+from node.coordinator.state.cluster.regions import HomeRegion
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
 
 
-class SetHome(Own, frozen=True, tag=460):
+class SetHome(InternalCommand, frozen=True, tag=460):
     """The leader stands in this region; "": in any."""
 
     feature_level = REGIONS_LEVEL
     region: str
 
-    def apply(self, t: Transition) -> Home:
+    def apply(self, t: Transition) -> HomeRegion:
         return t.state.regions.put_home(self.region, t.now)

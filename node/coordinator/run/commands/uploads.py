@@ -7,14 +7,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Own
+from node.coordinator.state.commands import InternalCommand
 from node.coordinator.state.refusal import Refusal
 
 marked_uploads_max: Final = 1000
 """Of one execution, as long as they are stored."""
 
 
-class NoteUploads(Own, frozen=True, tag=221):
+class TrackClassifiedUploads(InternalCommand, frozen=True, tag=221):
     """They are deleted with the keys of this row, unless their time is over before."""
 
     feature_level = 8

@@ -8,27 +8,34 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.judged import counts_of
-from node.coordinator.run.releasing import give_way
+from node.coordinator.run.releases.canary_counts import counts_of
+from node.coordinator.run.releases.release_progress import end_experiment
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.commands import Command, Own, Told
-from node.coordinator.state.effects import Answer, Refused
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import CommandRefused, CommandResponse
+from node.coordinator.state.executions.program import Program
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.program import Program
-from node.coordinator.state.releases import Release
-from node.coordinator.state.state import Definition, State, decode_control
-from node.coordinator.state.workflows import LABELS_LEVEL, Deleted, Mover, Version, Workflow, drawings_max
+from node.coordinator.state.resources.releases import CanaryRelease
+from node.coordinator.state.resources.workflows import (
+    LABELS_LEVEL,
+    DeletedWorkflow,
+    MoveAuthor,
+    StoredVersion,
+    StoredWorkflow,
+    equivalent_plans_max,
+)
+from node.coordinator.state.state import State, StoredDefinition, decode_control
 from node.tenants import name_of
-from thaiyyal.names import LIVE
+from thaiyyal.api.workflows.names import LIVE
 
 SIGNED_BY: Final = " signed by "
 """In the audit log, between the hash of a version and its signers."""
 deleted_kept_max: Final = 100_000
 """Deleted workflows whose numbers go on, of all tenants. Above, the tenant with the most forgets its oldest."""
-_REFUSED_KNOWN: Final = 16  # by each slice
+_REFUSED_STARTS_MAX: Final = 16  # by each slice
 
 
-class PutDefinition(Own, frozen=True, tag=9):
+class PutDefinition(InternalCommand, frozen=True, tag=9):
     """A canonical definition and its compiled plan (an encoded ControlPlan: replicas do not compile). A plan
     that was stored below level 8 gets the marks of this one."""
 
@@ -36,25 +43,29 @@ class PutDefinition(Own, frozen=True, tag=9):
     payload: bytes
     control: bytes
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         known = t.state.definitions.get(self.plan)
         if known is None:
             plan = decode_control(self.control)
             if all(pin in t.state.packages for pin in plan.packages):  # else what follows is refused
-                t.state.definitions[self.plan] = Definition(self.payload, plan, Program(plan))
-        elif t.state.level >= 8 and not known.plan.marks and (marks := decode_control(self.control).marks):
-            known.plan = replace(known.plan, marks=marks)
+                t.state.definitions[self.plan] = StoredDefinition(self.payload, plan, Program(plan))
+        elif (
+            t.state.level >= 8
+            and not known.plan.marks
+            and (classification := decode_control(self.control).marks)
+        ):
+            known.plan = replace(known.plan, marks=classification)
             known.program = Program(known.plan)
             t.state.definitions[self.plan] = known
         return None
 
 
-class DropDefinitions(Own, frozen=True, tag=10):
+class DropDefinitions(InternalCommand, frozen=True, tag=10):
     """Forget these unless something refers to them."""
 
     plans: list[bytes]
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         for plan in self.plans:
             definition = t.state.definitions.get(plan)
             if definition is not None and definition.references == 0:
@@ -62,19 +73,21 @@ class DropDefinitions(Own, frozen=True, tag=10):
         return None
 
 
-def late_text(workflow_id: str, newest: int, hash: str, if_version: int | None, if_hash: str | None) -> str:
+def stale_version_message(
+    workflow_id: str, newest: int, hash: str, if_version: int | None, if_hash: str | None
+) -> str:
     """For whoever would save over a version that they have not seen; "" where they have, or do not say."""
     if if_version not in (None, newest):
-        has, wanted = "", f"version {if_version}" if if_version else "no such workflow"
+        has, expected = "", f"version {if_version}" if if_version else "no such workflow"
     elif if_hash is not None and if_hash != hash:
-        has, wanted = f" with the hash {hash[:16]}", if_hash[:16]
+        has, expected = f" with the hash {hash[:16]}", if_hash[:16]
     else:
         return ""
     advice = "read it, and merge your changes into it"
-    return f"{workflow_id} has version {newest}{has}, and {wanted} was expected: {advice}"
+    return f"{workflow_id} has version {newest}{has}, and {expected} was expected: {advice}"
 
 
-def releasing_text(workflow_id: str, release: Release) -> str:
+def release_running_message(workflow_id: str, release: CanaryRelease) -> str:
     """For whoever would move a label that is on its way."""
     return (
         f"the release of {workflow_id}@{release.new} is under way ({release.share / 100:g} % of {release.label}): wait "
@@ -82,14 +95,14 @@ def releasing_text(workflow_id: str, release: Release) -> str:
     )
 
 
-class Registering(Struct, array_like=True, frozen=True):
+class RegistrationDetails(Struct, array_like=True, frozen=True):
     """What a registration says from level 10 on."""
 
     meaning: bytes = b""
     meanings: dict[bytes, bytes] = {}  # by plan: of versions that have none yet
     hold: bool = False  # `live` stays
     from_file: bool = False
-    mover: Mover = Mover()
+    mover: MoveAuthor = MoveAuthor()
 
 
 class RegisterWorkflow(Command, frozen=True, tag=11):
@@ -105,71 +118,80 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
     if_version: int | None = None
     if_hash: str | None = None
     signers: tuple[str, ...] = ()
-    how: Registering | None = None
+    how: RegistrationDetails | None = None
 
-    def apply(self, t: Transition) -> Answer:
-        state, how = t.state, self.how or Registering()
+    def apply(self, t: Transition) -> CommandResponse:
+        state, details = t.state, self.how or RegistrationDetails()
         if self.plan not in state.definitions:
-            return Refused("definition_unknown", "the definition is not stored; send it along")
+            return CommandRefused("definition_unknown", "the definition is not stored; send it along")
         workflow = state.workflows.get(self.workflow_id)
         if workflow is None and len(state.workflows) >= state.limits.workflows_max:
             text = f"{len(state.workflows)} workflows are registered"
-            return Refused("overloaded", text, limit="workflows_max")
-        if why := self.why_not(workflow):
-            return Refused("conflict", why)
-        known = self.known_in(workflow)
+            return CommandRefused("overloaded", text, limit="workflows_max")
+        if why := self.conflict_reason(workflow):
+            return CommandRefused("conflict", why)
+        known = self.matching_version(workflow)
         if workflow is None:
-            deleted = state.deleted_workflows.drop(self.workflow_id) or Deleted(0, 0, 0.0)
-            workflow, last = Workflow([], moved=deleted.moved), deleted.version
-        elif known is not None and workflow.has_moved_by(how.mover.key):
+            deleted = state.deleted_workflows.drop(self.workflow_id) or DeletedWorkflow(0, 0, 0.0)
+            workflow, last = StoredWorkflow([], moved=deleted.moved), deleted.version
+        elif known is not None and workflow.has_applied_call(details.mover.key):
             return known
         else:
             last = workflow.versions[-1].version
         if state.level >= LABELS_LEVEL:
-            workflow.labels = workflow.pointers if workflow.versions else {}
-        if how.meanings:
+            workflow.labels = workflow.effective_labels if workflow.versions else {}
+        if details.meanings:
             workflow.versions = [
-                replace(each, meaning=how.meanings.get(each.plan, each.meaning)) for each in workflow.versions
+                replace(each, meaning=details.meanings.get(each.plan, each.meaning))
+                for each in workflow.versions
             ]
         if known is None:
-            known = Version(last + 1, self.plan, self.name, self.description, t.now, self.signers)
+            known = StoredVersion(last + 1, self.plan, self.name, self.description, t.now, self.signers)
             workflow.versions.append(known)
             state.definitions[self.plan].references += 1
-        version = self._renewed(state, known)
+        version = self._updated_version(state, known)
         workflow.put(version)
-        if how.from_file:
+        if details.from_file:
             workflow.applied = version.version
-        if state.level >= LABELS_LEVEL and not how.hold and not version.is_turned_back:
+        if state.level >= LABELS_LEVEL and not details.hold and not version.is_rolled_back:
             if version.version != workflow.current.version:
                 why = f"version {version.version} was registered"
-                give_way(t, self.workflow_id, workflow, how.mover.by, why)
-            workflow.point(LIVE, version.version, "apply" if how.from_file else "register", how.mover, t.now)
-        workflow.note_call(how.mover.key)
+                end_experiment(t, self.workflow_id, workflow, details.mover.by, why)
+            workflow.move_label(
+                LIVE, version.version, "apply" if details.from_file else "register", details.mover, t.now
+            )
+        workflow.note_call(details.mover.key)
         state.workflows[self.workflow_id] = workflow
         return version
 
-    def known_in(self, workflow: Workflow | None) -> Version | None:
+    def matching_version(self, workflow: StoredWorkflow | None) -> StoredVersion | None:
         """The version that it is. Below level 10 each drawing became one: of those its very own, else the current."""
         if workflow is None:
             return None
         found = next((each for each in workflow.versions if each.plan == self.plan), None)
-        how = self.how
-        if found is not None or how is None:
+        details = self.how
+        if found is not None or details is None:
             return found
         candidates = (workflow.current, *reversed(workflow.versions))
         return next(
-            (each for each in candidates if (each.meaning or how.meanings.get(each.plan)) == how.meaning),
+            (
+                each
+                for each in candidates
+                if (each.meaning or details.meanings.get(each.plan)) == details.meaning
+            ),
             None,
         )
 
-    def _renewed(self, state: State, version: Version) -> Version:
+    def _updated_version(self, state: State, version: StoredVersion) -> StoredVersion:
         """With this drawing, and these signers."""
         definition = state.definitions[self.plan]
         if version.plan != self.plan:
             state.definitions[version.plan].references -= 1
             definition.references += 1
-            drawings = tuple(each for each in (*version.drawings, version.plan) if each != self.plan)
-            version = replace(version, plan=self.plan, drawings=drawings[-drawings_max:])
+            earlier_plans = tuple(
+                each for each in (*version.earlier_plans, version.plan) if each != self.plan
+            )
+            version = replace(version, plan=self.plan, earlier_plans=earlier_plans[-equivalent_plans_max:])
         if state.level >= 8 and definition.plan.marks is not None:
             version = replace(version, has_marks=True)
         if more := [name for name in self.signers if name not in version.signers]:
@@ -178,51 +200,56 @@ class RegisterWorkflow(Command, frozen=True, tag=11):
             )
         return version if self.how is None else replace(version, meaning=self.how.meaning)
 
-    def why_not(self, workflow: Workflow | None) -> str:
+    def conflict_reason(self, workflow: StoredWorkflow | None) -> str:
         """Why it would cut into a release, or take the place of a version that its sender has not seen; "": it would
         not. A repetition finds its own."""
-        name, how = name_of(self.workflow_id)[1], self.how or Registering()
-        if workflow is None or workflow.has_moved_by(how.mover.key):
+        name, details = name_of(self.workflow_id)[1], self.how or RegistrationDetails()
+        if workflow is None or workflow.has_applied_call(details.mover.key):
             return ""
-        if not how.hold and (release := workflow.in_the_way) is not None and release.label == LIVE:
-            return f"{releasing_text(name, release)}; with --hold (`hold`) this is registered meanwhile"
-        seen, live = [workflow.current], workflow.pointers.get(LIVE)
+        if not details.hold and (release := workflow.blocking_release) is not None and release.label == LIVE:
+            return (
+                f"{release_running_message(name, release)}; with --hold (`hold`) this is registered meanwhile"
+            )
+        seen, live = [workflow.current], workflow.effective_labels.get(LIVE)
         if live is None or workflow.versions[-1].version not in live.before:  # it is held, or was turned back
             seen.append(workflow.versions[-1])
-        if any(each.plan == self.plan for each in (seen if how.hold else seen[:1])):
+        if any(each.plan == self.plan for each in (seen if details.hold else seen[:1])):
             return ""
         texts = [
-            late_text(name, each.version, each.plan.hex(), self.if_version, self.if_hash) for each in seen
+            stale_version_message(name, each.version, each.plan.hex(), self.if_version, self.if_hash)
+            for each in seen
         ]
         return texts[0] if all(texts) else ""
 
-    def told(self) -> Told:
-        held = " held" if self.how is not None and self.how.hold else ""
+    def audit_description(self) -> AuditDescription:
+        staged = " held" if self.how is not None and self.how.hold else ""
         signed = f"{SIGNED_BY}{', '.join(self.signers)}" if self.signers else ""
-        return Told("registerWorkflow", name_of(self.workflow_id)[1], self.plan.hex()[:16] + held + signed)
+        return AuditDescription(
+            "registerWorkflow", name_of(self.workflow_id)[1], self.plan.hex()[:16] + staged + signed
+        )
 
 
-class DropVersions(Own, frozen=True, tag=300):
+class DropVersions(InternalCommand, frozen=True, tag=300):
     """Forget these versions, unless a label has come to need them."""
 
     feature_level = LABELS_LEVEL
     workflow_id: str
     numbers: list[int]
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         state = t.state
         workflow = state.workflows.get(self.workflow_id)
         if workflow is None:
             return None
-        going = set(self.numbers) - workflow.needed()
+        to_drop = set(self.numbers) - workflow.required_versions()
         for version in workflow.versions:
-            state.definitions[version.plan].references -= version.version in going
-        workflow.versions = [each for each in workflow.versions if each.version not in going]
+            state.definitions[version.plan].references -= version.version in to_drop
+        workflow.versions = [each for each in workflow.versions if each.version not in to_drop]
         state.workflows[self.workflow_id] = workflow
         return None
 
 
-class CountRefused(Own, frozen=True, tag=309):
+class CountRefusedStart(InternalCommand, frozen=True, tag=309):
     """The new version of a release has refused a start that the old one would have taken."""
 
     feature_level = LABELS_LEVEL
@@ -230,12 +257,12 @@ class CountRefused(Own, frozen=True, tag=309):
     number: int
     start: str  # a digest of its idempotency key, or else of its id
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         workflow = t.state.workflows.get(self.workflow_id)
         if workflow is not None and workflow.running is not None and workflow.running.number == self.number:
             counts = counts_of(t.state, self.workflow_id, self.number, self.start)
             if self.start not in counts.refused:
-                counts.refused = (*counts.refused, self.start)[-_REFUSED_KNOWN:]
+                counts.refused = (*counts.refused, self.start)[-_REFUSED_STARTS_MAX:]
                 counts.new.refused += 1
         return None
 
@@ -245,11 +272,11 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
 
     workflow_id: str
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         state = t.state
         workflow = state.workflows.drop(self.workflow_id)
         if workflow is None:
-            return Refused("not_found", f"no workflow {self.workflow_id!r} is registered")
+            return CommandRefused("not_found", f"no workflow {self.workflow_id!r} is registered")
         for version in workflow.versions:
             state.definitions[version.plan].references -= 1
         for rows in state.more.values():
@@ -257,13 +284,13 @@ class DeleteWorkflow(Command, frozen=True, tag=12):
         if state.level >= LABELS_LEVEL:
             if len(state.deleted_workflows) >= deleted_kept_max:
                 _forget_deleted(state)
-            state.deleted_workflows[self.workflow_id] = Deleted(
+            state.deleted_workflows[self.workflow_id] = DeletedWorkflow(
                 workflow.versions[-1].version, workflow.moved, t.now
             )
         return None
 
-    def told(self) -> Told:
-        return Told("deleteWorkflow", name_of(self.workflow_id)[1])
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteWorkflow", name_of(self.workflow_id)[1])
 
 
 def _forget_deleted(state: State) -> None:
@@ -277,11 +304,11 @@ def _forget_deleted(state: State) -> None:
         del rows[key]
 
 
-class Configure(Own, frozen=True, tag=13):
+class Configure(InternalCommand, frozen=True, tag=13):
     """Replace the replicated limits."""
 
     limits: Limits
 
-    def apply(self, t: Transition) -> Answer:
+    def apply(self, t: Transition) -> CommandResponse:
         t.state.limits = self.limits
         return None

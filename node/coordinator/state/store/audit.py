@@ -22,7 +22,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from node.coordinator.state.audit_chain import START, AuditRow, digest, link
+from node.coordinator.state.audit.audit_chain import START, AuditRow, digest, link
 from node.coordinator.state.store.sqlite import insert_rows
 from node.errors import Unavailable
 
@@ -41,12 +41,14 @@ _ROWS: Final = (
 _TEXT: Final = "CAST(record AS BLOB)"
 _INSERT: Final = "INSERT OR REPLACE INTO audit VALUES {}"
 _ROW_BYTES: Final = 100  # of a row without its record
-_CUT_MIN: Final = 2_000  # rows that retention may remove with one flush; or twice as many as it adds
+_RETENTION_ROWS_MIN: Final = (
+    2_000  # rows that retention may remove with one flush; or twice as many as it adds
+)
 _RELEASED_MAX: Final = 5_000  # rows that go in one transaction: some 15 ms, for which a flush may wait
 _FREE_PAGES_MAX: Final = 128_000  # 500 MB: what the next segment does not need again goes back to the disk
 
 
-class Place(Struct, array_like=True, frozen=True):
+class ChainPosition(Struct, array_like=True, frozen=True):
     """The chain had this hash at this record."""
 
     number: int
@@ -64,7 +66,7 @@ class AuditGap(Struct, frozen=True):
 class AuditRange(Struct, array_like=True, frozen=True):
     """Records behind `start`, oldest first. `start` is later than asked for where the older ones were cut off."""
 
-    start: Place
+    start: ChainPosition
     rows: list[AuditRow]
 
 
@@ -88,9 +90,9 @@ class AuditStore:
         """Add records, and cut off old ones. Equal rows may come again, after a restart."""
         insert_rows(self._connection, _INSERT, list(map(astuple, rows)), blob=3)
         if self.gap is None:
-            self._cut(now * 1000 - self._keep_ms, max(_CUT_MIN, 2 * len(rows)))
+            self._apply_retention(now * 1000 - self._keep_ms, max(_RETENTION_ROWS_MIN, 2 * len(rows)))
 
-    def _cut(self, before_ms: float, count_max: int) -> None:
+    def _apply_retention(self, before_ms: float, count_max: int) -> None:
         """Retention, a bounded piece of it. One look at the oldest row decides whether the others are looked at."""
         first = self._connection.execute(
             "SELECT number, at, (SELECT max(number) FROM audit) FROM audit ORDER BY number LIMIT 1"
@@ -107,21 +109,21 @@ class AuditStore:
         for number, at, hash in oldest:
             if at >= before_ms and number > up_to:
                 break
-            end = Place(number, hash)
+            end = ChainPosition(number, hash)
         if end is not None:
             self._connection.execute("DELETE FROM audit WHERE number <= ?", (end.number,))
             self._set_start(end)
 
-    def release(self, place: Place) -> bool:
+    def release(self, position: ChainPosition) -> bool:
         """The records up to here are in segments: the start moves, and some of their rows go. False: more are left."""
         if self.gap is not None:
             return True
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
-            self._set_start(place)
-            oldest = connection.execute("SELECT min(number) FROM audit").fetchone()[0] or place.number
-            up_to = min(place.number, oldest + _RELEASED_MAX - 1)
+            self._set_start(position)
+            oldest = connection.execute("SELECT min(number) FROM audit").fetchone()[0] or position.number
+            up_to = min(position.number, oldest + _RELEASED_MAX - 1)
             connection.execute("DELETE FROM audit WHERE number <= ?", (up_to,))
             connection.execute("COMMIT")
         except BaseException:
@@ -130,13 +132,13 @@ class AuditStore:
             raise
         if connection.execute("PRAGMA freelist_count").fetchone()[0] > _FREE_PAGES_MAX:
             connection.executescript(f"PRAGMA incremental_vacuum({_RELEASED_MAX // 4})")
-        return up_to == place.number
+        return up_to == position.number
 
-    def _set_start(self, place: Place) -> None:
-        if place.number > start_of(self._connection).number:
-            self._connection.execute("INSERT OR REPLACE INTO audit_start VALUES (1, ?, ?)", astuple(place))
+    def _set_start(self, position: ChainPosition) -> None:
+        if position.number > start_of(self._connection).number:
+            self._connection.execute("INSERT OR REPLACE INTO audit_start VALUES (1, ?, ?)", astuple(position))
 
-    def look_for_gap(self, head: Place) -> None:
+    def detect_gap(self, head: ChainPosition) -> None:
         """The state is at `head`, by a snapshot or from live.db: what is not here of the log before it is a gap."""
         last = self._connection.execute("SELECT max(number) FROM audit").fetchone()[0] or 0
         last = max(last, start_of(self._connection).number)
@@ -153,7 +155,7 @@ class AuditStore:
     def give_up_gap(self) -> None:
         """Nobody has these records any more: the chain can be followed from behind them."""
         if self.gap is not None:
-            self._set_start(Place(self.gap.last, self.gap.hash))
+            self._set_start(ChainPosition(self.gap.last, self.gap.hash))
             self._set_gap(None)
 
     def copy_in(self, found: AuditRange) -> int:
@@ -161,7 +163,7 @@ class AuditStore:
         gap = self.gap
         if gap is None:
             return 0
-        before = place_of(self._connection, gap.next - 1)
+        before = chain_position_at(self._connection, gap.next - 1)
         start = found.start
         if start.number > gap.last:
             self.give_up_gap()  # retention has cut there what is missing here
@@ -188,26 +190,26 @@ class AuditStore:
         return len(found.rows)
 
 
-def start_of(connection: sqlite3.Connection) -> Place:
+def start_of(connection: sqlite3.Connection) -> ChainPosition:
     """Behind which record the chain can be followed."""
     row = connection.execute("SELECT number, hash FROM audit_start").fetchone()
-    return Place(*row) if row else Place(0, START)
+    return ChainPosition(*row) if row else ChainPosition(0, START)
 
 
-def place_of(connection: sqlite3.Connection, number: int) -> Place | None:
+def chain_position_at(connection: sqlite3.Connection, number: int) -> ChainPosition | None:
     """The chain at this record; None when that is not here."""
     start = start_of(connection)
     if number == start.number:
         return start
     row = connection.execute("SELECT CAST(hash AS BLOB) FROM audit WHERE number = ?", (number,)).fetchone()
-    return Place(number, row[0]) if row else None
+    return ChainPosition(number, row[0]) if row else None
 
 
 def read_range(connection: sqlite3.Connection, after: int, up_to: int, bytes_max: int) -> AuditRange:
     """Records behind `after` up to `up_to`, oldest first; ends once it has `bytes_max` bytes."""
     start = start_of(connection)
     if after > start.number:
-        start = place_of(connection, after) or start
+        start = chain_position_at(connection, after) or start
     rows: list[AuditRow] = []
     size = 0
     found = connection.execute(
@@ -223,7 +225,7 @@ def read_range(connection: sqlite3.Connection, after: int, up_to: int, bytes_max
 
 
 @contextmanager
-def _at_one_moment(connection: sqlite3.Connection) -> Iterator[None]:
+def _read_transaction(connection: sqlite3.Connection) -> Iterator[None]:
     connection.execute("BEGIN")
     try:
         yield
@@ -233,7 +235,7 @@ def _at_one_moment(connection: sqlite3.Connection) -> Iterator[None]:
 
 def bounds_of(connection: sqlite3.Connection) -> tuple[int, int]:
     """(the start, the last record)"""
-    with _at_one_moment(connection):
+    with _read_transaction(connection):
         return _bounds(connection)
 
 
@@ -244,23 +246,23 @@ def _bounds(connection: sqlite3.Connection) -> tuple[int, int]:
 
 def read_lines(
     connection: sqlite3.Connection, after: int, up_to: int, count: int
-) -> tuple[Place, bytes, Place]:
+) -> tuple[ChainPosition, bytes, ChainPosition]:
     """(start, texts with line feeds between them, end) of records behind `after`, or behind the start.
 
     One value, not rows: for each of those the thread would have to wait for the interpreter."""
-    with _at_one_moment(connection):
+    with _read_transaction(connection):
         start = start_of(connection)
         if after > start.number:
-            start = place_of(connection, after) or Place(after, b"")
+            start = chain_position_at(connection, after) or ChainPosition(after, b"")
         lines, last = connection.execute(
             "SELECT CAST(group_concat(record, char(10)) AS BLOB), max(number) FROM audit "
             "WHERE number > ? AND number <= ?",
             (start.number, min(up_to, start.number + count)),
         ).fetchone()
-        return start, lines or b"", (last and place_of(connection, last)) or start
+        return start, lines or b"", (last and chain_position_at(connection, last)) or start
 
 
-def read_having(
+def read_matching(
     connection: sqlite3.Connection,
     first: int,
     last: int,
@@ -278,7 +280,7 @@ def read_having(
         where.append(f"substr({_TEXT}, instr({_TEXT}, ?), {size}) IN ({', '.join('?' * len(any_of))})")
         values += [commonprefix(list(any_of)), *(needle[:size] for needle in any_of)]  # noqa: RUF071 - no paths
     order = "number" if is_rising else "number DESC"
-    with _at_one_moment(connection):
+    with _read_transaction(connection):
         start = start_of(connection).number
         if is_rising and first <= start:
             return start, []
@@ -292,7 +294,7 @@ def read_having(
 
 def last_before(connection: sqlite3.Connection, ms: float) -> tuple[int, int]:
     """(the start, the last record before this time, or the start): times never fall."""
-    with _at_one_moment(connection):
+    with _read_transaction(connection):
         start, high = _bounds(connection)
         low = start
         while low < high:

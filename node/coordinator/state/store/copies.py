@@ -48,14 +48,14 @@ _PAGE_BYTES: Final = 256 * 1024
 _PAGE_ROWS: Final = 1000
 _RESTORE_CACHE_KIB: Final = 192 * 1024  # subjects come in no order: room for five million
 _WAIT_S: Final = 60.0
-_LOOK_EVERY_S: Final = 0.005
+_POLL_INTERVAL_S: Final = 0.005
 _frame_decoder: Final = msgspec.msgpack.Decoder(tuple[str, list[list[Any]]])
 _FRAME_HEADER_BYTES: Final = 4
 
 Frame = tuple[str, list[Any]]
 
 
-class Copy:
+class StoreCopy:
     """Everything at `index`. Read `live_frames` to its end, then `history_frames`; `close` at the end. Blocks; one
     thread at a time."""
 
@@ -66,10 +66,10 @@ class Copy:
         now: float,
         chunks: Iterator[bytes],
         history: HistoryStore,
-        left_out: frozenset[str],
+        excluded: frozenset[str],
     ) -> None:
         """*(the writers' thread)* `history` keeps what is replaced until `close`."""
-        self._left_out = left_out
+        self._excluded = excluded
         self.index = index
         self.directory = history.path.parent
         self.term = term
@@ -96,7 +96,7 @@ class Copy:
         """Rows of live.db by table, without the tables that are left out."""
         for chunk in self._chunks:
             table, rows = _frame_decoder.decode(memoryview(chunk)[_FRAME_HEADER_BYTES:])
-            if table in self._left_out:
+            if table in self._excluded:
                 continue
             if table == "meta":
                 self._accepted = rows[0][4]
@@ -125,12 +125,12 @@ class Copy:
                 yield "plans", rows
             if not more:
                 break
-        place: tuple[str, int] = ("", 0)
+        position: tuple[str, int] = ("", 0)
         while True:
-            lines = records.page(self._history, place, up_to=self._accepted, limit=_PAGE_ROWS)
+            lines = records.page(self._history, position, up_to=self._accepted, limit=_PAGE_ROWS)
             if not lines:
                 break
-            place = lines[-1][0], lines[-1][1]
+            position = lines[-1][0], lines[-1][1]
             yield "records", lines
         after = self.audit_start
         while True:
@@ -173,8 +173,8 @@ class Copy:
 
 
 async def begin_copy(
-    stores: Stores, target: int, ask_flush: Callable[[], None], *, wait_s: float = _WAIT_S
-) -> Copy:
+    stores: Stores, target: int, request_flush: Callable[[], None], *, wait_s: float = _WAIT_S
+) -> StoreCopy:
     """A copy of everything up to the entry `target`, at least. `ask_flush`: to bring the stores up to the state.
 
     Raises Unavailable when the stores cannot be brought up to the state in time; the text says why.
@@ -183,7 +183,7 @@ async def begin_copy(
     deadline = loop.time() + wait_s
     while loop.time() < deadline:
         if stores.durable_index >= target:
-            if not stores.is_whole:
+            if not stores.is_complete:
                 raise Unavailable(
                     "the history of this node is not whole yet (it is being copied from another voter); "
                     "wait for that, or back up from another voter"
@@ -191,15 +191,15 @@ async def begin_copy(
             copy = await stores._write(lambda: stores._exclusively(lambda: _copy_now(stores, target)))
             if copy is not None:
                 return copy
-        ask_flush()
-        await asyncio.sleep(_LOOK_EVERY_S)
+        request_flush()
+        await asyncio.sleep(_POLL_INTERVAL_S)
     raise Unavailable(
         f"the stores could not be written up to entry {target} within {wait_s:g} s "
         f"({stores.problem or 'they are slow'}); look at the disk, then try again"
     )
 
 
-def _copy_now(stores: Stores, target: int) -> Copy | None:
+def _copy_now(stores: Stores, target: int) -> StoreCopy | None:
     """(the writers' thread, so neither file changes meanwhile)"""
     index, chunks = stores._live.begin_snapshot()
     if index != stores._history.applied_index or index < target:
@@ -208,12 +208,17 @@ def _copy_now(stores: Stores, target: int) -> Copy | None:
         if close is not None:
             close()
         return None
-    return Copy(
-        index, stores._live.term(), stores._live.now(), chunks, stores._history, _left_out(stores._tables)
+    return StoreCopy(
+        index,
+        stores._live.term(),
+        stores._live.now(),
+        chunks,
+        stores._history,
+        _excluded_tables(stores._tables),
     )
 
 
-def _left_out(tables: Tables) -> frozenset[str]:
+def _excluded_tables(tables: Tables) -> frozenset[str]:
     return frozenset(table.name for table in tables if not table.is_copied)
 
 
@@ -222,14 +227,14 @@ def install_live(directory: Path, frames: Iterable[Frame], schema: Schema) -> tu
     store = LiveStore(directory / "live.db", level=schema.level, tables=schema.tables)
     try:
         store._connection.execute(f"PRAGMA cache_size=-{_RESTORE_CACHE_KIB}")
-        return store.install(_live_bytes(frames, _left_out(schema.tables)))
+        return store.install(_live_bytes(frames, _excluded_tables(schema.tables)))
     finally:
         store.close()
 
 
-def _live_bytes(frames: Iterable[Frame], left_out: frozenset[str]) -> Iterator[bytes]:
+def _live_bytes(frames: Iterable[Frame], excluded: frozenset[str]) -> Iterator[bytes]:
     for table, rows in frames:
-        if table not in left_out:
+        if table not in excluded:
             body = msgspec.msgpack.encode((table, rows))
             yield len(body).to_bytes(_FRAME_HEADER_BYTES, "little") + body
 
@@ -250,9 +255,9 @@ def install_history(directory: Path, frames: Iterable[Frame], index: int) -> Non
         connection = store._connection
         connection.execute("PRAGMA synchronous=OFF")
         for table, rows in frames:
-            marks = ", ".join("?" * len(_COLUMNS[table].split(",")))
+            placeholders = ", ".join("?" * len(_COLUMNS[table].split(",")))
             connection.execute("BEGIN IMMEDIATE")
-            connection.executemany(f"INSERT INTO {table} ({_COLUMNS[table]}) VALUES ({marks})", rows)  # noqa: S608 - our own names
+            connection.executemany(f"INSERT INTO {table} ({_COLUMNS[table]}) VALUES ({placeholders})", rows)  # noqa: S608 - our own names
             if table == "executions":
                 tags = [(tag, row[0]) for row in rows for tag in tags_of(json.loads(row[7] or "{}"), row[3])]
                 connection.executemany("INSERT OR IGNORE INTO tags VALUES (?, ?)", tags)

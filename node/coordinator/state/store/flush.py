@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import msgspec
 
-from node.coordinator.state.audit_chain import AuditRow
-from node.coordinator.state.effects import Finished, Recorded
-from node.coordinator.state.journal import told
-from node.coordinator.state.recordings import Moved
+from node.coordinator.state.audit.audit_chain import AuditRow
+from node.coordinator.state.effects import FeatureRecord, FinishedExecution
+from node.coordinator.state.executions.journal import format_step_error
+from node.coordinator.state.executions.recordings import NumberedEvent
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import Execution, State, encode_execution
-from node.coordinator.state.store.spared import NOTHING, Spared
+from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.tenants import key_of
 
@@ -49,7 +49,7 @@ def finished_row(x: Execution, steps_total: int) -> FinishedRow:
         x.started_at,
         x.finished_at,
         x.tags,
-        told(x.error)[:500] if x.error is not None else None,
+        format_step_error(x.error)[:500] if x.error is not None else None,
         steps_total,
         len(x.outputs),
         x.plan,
@@ -64,17 +64,17 @@ class FlushJob:
         "accepted",
         "audited",
         "ended",
+        "exemptions",
         "finished",
         "index",
         "is_written",
         "limits",
-        "moved",
         "now",
         "plans",
         "recorded",
+        "recorded_events",
         "removed",
         "rows",
-        "spared",
         "tables",
         "term",
     )
@@ -85,13 +85,13 @@ class FlushJob:
         *,
         index: int,
         term: int,
-        ended: list[Finished],
+        ended: list[FinishedExecution],
         accepted_before: int,
         audited: list[AuditRow] | None = None,
-        recorded: list[Recorded] | None = None,
-        moved: list[Moved] | None = None,
+        recorded: list[FeatureRecord] | None = None,
+        recorded_events: list[NumberedEvent] | None = None,
         tables: Tables = CORE,
-        spared: Spared = NOTHING,
+        exemptions: RetentionExemptions = NO_EXEMPTIONS,
     ) -> None:
         """Fix the moment. `accepted_before`: executions accepted up to the flush before; later ones have no row."""
         assert not state.frozen, "one flush at a time"
@@ -104,11 +104,11 @@ class FlushJob:
         self.rows: list[tuple[int, bytes]] = []
         self.removed: list[tuple[int]] = []
         self.ended = ended
-        self.spared = spared.naming(state.executions.values())
+        self.exemptions = exemptions.with_execution_ids(state.executions.values())
         self.is_written = False
         self.audited = audited or []
         self.recorded = recorded or []
-        self.moved = moved or []
+        self.recorded_events = recorded_events or []
         self.finished: list[FinishedRow] = []
         self.plans: dict[
             bytes, tuple[bytes, bytes]

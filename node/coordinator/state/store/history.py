@@ -24,14 +24,14 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from node.caller import DEFAULT_TENANT
-from node.coordinator.state.effects import Recorded
-from node.coordinator.state.recordings import Part
-from node.coordinator.state.store import audit, recording_rows, records, rewritten, untaken
+from node.coordinator.state.effects import FeatureRecord
+from node.coordinator.state.executions.recordings import RecordingPart
+from node.coordinator.state.store import analytics_backlog, audit, recording_rows, records, rewritten
 from node.coordinator.state.store.flush import FlushJob
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
-from node.coordinator.state.store.recordings import Bounds, RecordingStore
-from node.coordinator.state.store.retention import Retention
-from node.coordinator.state.store.spared import NOTHING, Spared
+from node.coordinator.state.store.recordings import RecordingLimits, RecordingStore
+from node.coordinator.state.store.retention import HistoryRetention
+from node.coordinator.state.store.retention_exemptions import NO_EXEMPTIONS, RetentionExemptions
 from node.coordinator.state.store.sqlite import insert_rows, open_database, open_reader
 from node.tenants import key_of, name_of
 
@@ -54,7 +54,7 @@ DROP TABLE IF EXISTS replaced; CREATE TABLE replaced ({_COLUMNS});
 {records.SCHEMA}
 {recording_rows.SCHEMA}
 {rewritten.SCHEMA}
-{untaken.SCHEMA}
+{analytics_backlog.SCHEMA}
 {audit.SCHEMA}"""
 _SUMMARY: Final = (
     "executions.number, id, workflow_id, status, created_at, started_at, finished_at, tags, error, steps_total, "
@@ -65,7 +65,7 @@ RETENTION_ROWS_PER_FLUSH: Final = 2000
 
 _ROW_BYTES: Final = 200  # of a row without its record
 NUMBER_MAX: Final = (1 << 63) - 1  # what sqlite can hold
-_UNBOUNDED: Final = Bounds(NUMBER_MAX, NUMBER_MAX, float("inf"))
+_UNBOUNDED: Final = RecordingLimits(NUMBER_MAX, NUMBER_MAX, float("inf"))
 
 
 SEARCHED_ROWS_MAX: Final = 20_000
@@ -74,7 +74,7 @@ SEARCHED_ROWS_MAX: Final = 20_000
 
 _TAGGED: Final = "tags CROSS JOIN executions ON executions.number = tags.number"
 """In the order of the tag's own index (CROSS JOIN keeps SQLite to it): what is not on the page is not looked at."""
-_OF_DEFAULT: Final = f"(instr(workflow_id, '/') = 0 OR workflow_id LIKE '{DEFAULT_TENANT}/%')"
+_IS_DEFAULT_TENANT: Final = f"(instr(workflow_id, '/') = 0 OR workflow_id LIKE '{DEFAULT_TENANT}/%')"
 _PUT_PLAN: Final = """
 INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used = max(last_used, excluded.last_used),
     control = CASE WHEN length(excluded.control) > length(control) THEN excluded.control ELSE control END
@@ -82,7 +82,7 @@ INSERT INTO plans VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO UPDATE SET last_used
 """A plan from below feature level 8 may have got its marks since."""
 
 
-class Wanted(NamedTuple):
+class HistoryFilter(NamedTuple):
     """What a list is narrowed to; None: any. `text` is a part of the id, workflow, error or tags."""
 
     status: str | None = None
@@ -92,10 +92,10 @@ class Wanted(NamedTuple):
     since: float | None = None  # of its acceptance
     until: float | None = None
     tenant: str | None = None
-    sees: Callable[[str], bool] | None = None  # which workflows are there for whoever asks
+    is_visible: Callable[[str], bool] | None = None  # which workflows are there for whoever asks
 
 
-class Gap(Struct, frozen=True):
+class HistoryGap(Struct, frozen=True):
     """What may be missing: executions that ended up to entry `log_index`, at cluster time `since` or later, with an
     acceptance number below `below`. Copying lowers `below`."""
 
@@ -136,7 +136,7 @@ class HistoryPage(Struct, array_like=True, frozen=True):
     rows: list[HistoryRow]
     plans: list[HistoryPlan]
     below: int | None
-    records: list[Recorded] = []  # of the places that the page goes through
+    records: list[FeatureRecord] = []  # of the places that the page goes through
     rewritten: dict[int, float] = {}  # by number: when a record was written anew
 
 
@@ -167,7 +167,7 @@ class HistoryStore:
         keep_count_max: int,
         audit_keep_s: float = float("inf"),
         audit_keep_max: int = NUMBER_MAX,
-        recordings: Bounds = _UNBOUNDED,
+        recordings: RecordingLimits = _UNBOUNDED,
     ) -> None:
         self.path = path
         self._keep_s = keep_s
@@ -176,16 +176,16 @@ class HistoryStore:
         found = self._connection.execute("SELECT applied_index FROM meta").fetchone()
         self.applied_index: int = found[0] if found else 0
         row = self._connection.execute("SELECT log_index, since, below FROM gap").fetchone()
-        self.gap: Gap | None = Gap(*row) if row else None
+        self.gap: HistoryGap | None = HistoryGap(*row) if row else None
         self.copies: WeakSet[object] = WeakSet()  # one whose asker was cancelled is never closed
         """Copies being made. Meanwhile the table `replaced` keeps the rows of executions that were retried and have
         ended anew: a copy of an earlier moment needs them."""
-        self.untaken = untaken.Untaken(self._connection)
+        self.analytics_backlog = analytics_backlog.AnalyticsBacklogStore(self._connection)
         self.recordings = RecordingStore(self._connection, recordings)
-        self._retention = Retention(
+        self._retention = HistoryRetention(
             self._connection,
             tags_of,
-            self.untaken,
+            self.analytics_backlog,
             self.recordings,
             keep_s=keep_s,
             keep_count_max=keep_count_max,
@@ -209,7 +209,7 @@ class HistoryStore:
                 )
             else:
                 connection.execute("DELETE FROM replaced")
-            rows = rewritten.to_flush(connection, job, keeps_aside=copies)
+            rows = rewritten.to_flush(connection, job, retains_replaced=copies)
             insert_rows(
                 connection,
                 "INSERT OR REPLACE INTO executions VALUES {}",
@@ -240,42 +240,42 @@ class HistoryStore:
                 [(plan, control, payload, job.now) for plan, (control, payload) in job.plans.items()],
             )
             records.write(connection, job.recorded)
-            self.recordings.write(job.moved, job.ended)
-            self.recordings.reseal(rewritten.recordings_outdated(job, rows), now=job.now)
-            self.untaken.note(
+            self.recordings.write(job.recorded_events, job.ended)
+            self.recordings.block_after_reencryption(rewritten.recordings_outdated(job, rows), now=job.now)
+            self.analytics_backlog.note(
                 [row.number for row in job.finished],
                 [job.now if each.rewritten_at else each.execution.finished_at for each in job.ended],
             )
             count_max = max(RETENTION_ROWS_PER_FLUSH, 2 * len(job.finished))
-            self._retention.forget_old(job.now, count_max, job.spared, is_whole=self.gap is None)
-            self.recordings.tidy(job.now, added=len(job.finished))
+            self._retention.delete_expired(job.now, count_max, job.exemptions, is_complete=self.gap is None)
+            self.recordings.enforce_limits(job.now, added=len(job.finished))
             self.audit.write(job.audited, job.now)
             index = max(job.index, self.applied_index)
             connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (index,))
-            self.untaken.noted_up_to(index)
+            self.analytics_backlog.noted_up_to(index)
             connection.execute("COMMIT")
         except BaseException:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
-            self._retention.begin_again()
-            self.untaken.reload()
-            self.recordings.settle(is_committed=False)
+            self._retention.reset()
+            self.analytics_backlog.reload()
+            self.recordings.end_transaction(is_committed=False)
             raise
         self.applied_index = index
-        self.recordings.settle(is_committed=True)
-        self.untaken.committed()
+        self.recordings.end_transaction(is_committed=True)
+        self.analytics_backlog.committed()
 
-    def release_taken(self, taken: untaken.Taken) -> None:
+    def release_ingested(self, ingested: analytics_backlog.IngestionProgress) -> None:
         """The tables of analytics have these; all or nothing (sqlite3.Error)."""
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")
         try:
-            self.untaken.release(taken)
+            self.analytics_backlog.release(ingested)
             connection.execute("COMMIT")
         finally:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
-            self.untaken.reload()
+            self.analytics_backlog.reload()
 
     def mark_gap(self, index: int, *, since: float) -> None:
         """A snapshot of entry `index` is about to replace the state, which was whole up to cluster time `since`: what
@@ -286,15 +286,15 @@ class HistoryStore:
             self.recordings.mark_gap(index, since=since, below=NUMBER_MAX)
         if self.gap is not None:
             since = min(since, self.gap.since)
-        self._set_gap(Gap(index, since, NUMBER_MAX))
+        self._set_gap(HistoryGap(index, since, NUMBER_MAX))
 
-    def recordings_after_snapshot(self, *, accepted: int, going_on: Collection[int] | None) -> None:
+    def recordings_after_snapshot(self, *, accepted: int, live_recordings: Collection[int] | None) -> None:
         """Before `skip_to`. See `RecordingStore.after_snapshot`; None: the cluster's level has no recordings."""
         with self._changing_recordings():
-            if going_on is None:
+            if live_recordings is None:
                 self.recordings.close_gap()
             else:
-                self.recordings.after_snapshot(accepted=accepted, going_on=going_on)
+                self.recordings.after_snapshot(accepted=accepted, live_recordings=live_recordings)
 
     @contextmanager
     def _changing_recordings(self) -> Iterator[None]:
@@ -307,19 +307,19 @@ class HistoryStore:
         finally:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
-            self.recordings.settle(is_committed=is_committed)
+            self.recordings.end_transaction(is_committed=is_committed)
 
     def skip_to(self, index: int, *, accepted: int = NUMBER_MAX - 1) -> None:
         """What ended up to `index` is here, or in the gap that was marked. `accepted` executions had been accepted up
         to there."""
         self.applied_index = max(index, self.applied_index)
         self._connection.execute("INSERT OR REPLACE INTO meta VALUES (1, ?)", (self.applied_index,))
-        self.untaken.noted_up_to(self.applied_index)
+        self.analytics_backlog.noted_up_to(self.applied_index)
         gap = self.gap
         if gap is not None and gap.log_index == index and gap.below > accepted + 1:
-            self._set_gap(Gap(index, gap.since, accepted + 1))
+            self._set_gap(HistoryGap(index, gap.since, accepted + 1))
 
-    def _set_gap(self, gap: Gap) -> None:
+    def _set_gap(self, gap: HistoryGap) -> None:
         values = (gap.log_index, gap.since, gap.below)
         self._connection.execute("INSERT OR REPLACE INTO gap VALUES (1, ?, ?, ?)", values)
         self.gap = gap
@@ -332,14 +332,21 @@ class HistoryStore:
         with self._changing_recordings():
             self.recordings.close_gap()
 
-    def copy_in(self, page: HistoryPage, gap: Gap, *, now: float, spared: Spared = NOTHING) -> int:
+    def copy_in(
+        self,
+        page: HistoryPage,
+        gap: HistoryGap,
+        *,
+        now: float,
+        exemptions: RetentionExemptions = NO_EXEMPTIONS,
+    ) -> int:
         """Add what is not here, and remember the place; all or nothing (sqlite3.Error). Returns the rows added.
 
         What retention would remove is left out. When the gap is not `gap` any more (another snapshot came), its place
         is left alone.
         """
         connection = self._connection
-        moved = gap
+        next_gap = gap
         connection.execute("BEGIN IMMEDIATE")
         try:
             newest = connection.execute("SELECT coalesce(max(number), 0) FROM executions").fetchone()[0]
@@ -348,11 +355,11 @@ class HistoryStore:
                 row
                 for row in page.rows
                 if (row.finished_at >= now - self._keep_s and row.number > newest - self._keep_count_max)
-                or spared.has(row.id, row.workflow_id)
+                or exemptions.has(row.id, row.workflow_id)
             ]
-            resealed = [(row.number, row.id) for row in page.rows if row.number in page.rewritten]
-            self.recordings.reseal(self.recordings.of_executions(resealed), now=now)
-            self.recordings.tidy(now, added=0)
+            reencrypted = [(row.number, row.id) for row in page.rows if row.number in page.rewritten]
+            self.recordings.block_after_reencryption(self.recordings.of_executions(reencrypted), now=now)
+            self.recordings.enforce_limits(now, added=0)
             connection.executemany(
                 "DELETE FROM executions WHERE id = ? AND number < ?",  # retried since, and ended anew
                 [(row.id, row.number) for row in rows],
@@ -365,7 +372,7 @@ class HistoryStore:
             )
             added = connection.total_changes - before
             if added:
-                self.untaken.note([row.number for row in rows], [row.finished_at for row in rows])
+                self.analytics_backlog.note([row.number for row in rows], [row.finished_at for row in rows])
             tags = [
                 (tag, row.number)
                 for row in rows
@@ -377,24 +384,26 @@ class HistoryStore:
                 [(plan.hash, plan.control, plan.payload, now) for plan in page.plans],
             )
             # A record may come pages before its execution: which of them are spared is left to retention.
-            records.write(connection, [row for row in page.records if spared or row.at >= now - self._keep_s])
+            records.write(
+                connection, [row for row in page.records if exemptions or row.at >= now - self._keep_s]
+            )
             if self.gap == gap:
                 if page.below is None:
                     connection.execute("DELETE FROM gap")
                 else:
-                    moved = Gap(gap.log_index, gap.since, page.below)
+                    next_gap = HistoryGap(gap.log_index, gap.since, page.below)
                     connection.execute("UPDATE gap SET below = ?", (page.below,))
             connection.execute("COMMIT")
         except BaseException:
             if connection.in_transaction:
                 connection.execute("ROLLBACK")
-            self.untaken.reload()
-            self.recordings.settle(is_committed=False)
+            self.analytics_backlog.reload()
+            self.recordings.end_transaction(is_committed=False)
             raise
-        self.untaken.committed()
-        self.recordings.settle(is_committed=True)
+        self.analytics_backlog.committed()
+        self.recordings.end_transaction(is_committed=True)
         if self.gap == gap:
-            self.gap = None if page.below is None else moved
+            self.gap = None if page.below is None else next_gap
         return added
 
     def copy_recordings(self, page: RecordingsPage, gap: RecordingsGap, *, flushed_at: float) -> None:
@@ -402,7 +411,7 @@ class HistoryStore:
         if self.recordings.gap == gap:
             with self._changing_recordings():
                 self.recordings.copy_in(page, flushed_at=flushed_at)
-                self.recordings.tidy(flushed_at, added=len(page.heads))
+                self.recordings.enforce_limits(flushed_at, added=len(page.heads))
 
     def copy_audit(self, found: audit.AuditRange) -> int:
         """Records of the audit log from another node; all or nothing. Returns how many. See `AuditStore.copy_in`."""
@@ -436,7 +445,7 @@ class HistoryReader:
         """Let go of the file."""
         self._connection.close()
 
-    def forget_pages(self) -> None:
+    def drop_cache(self) -> None:
         """Drop what is in memory of the file."""
         self._connection.execute("PRAGMA shrink_memory")
 
@@ -489,14 +498,14 @@ class HistoryReader:
         times: dict[int, float] = {}
         size = 0
         found = self._connection.execute(
-            f"SELECT *, {rewritten.WHEN} AS anew FROM executions WHERE number < ?1 AND number >= ?2 "  # noqa: S608 - our own
+            f"SELECT *, {rewritten.REWRITTEN_AT_SQL} AS anew FROM executions WHERE number < ?1 AND number >= ?2 "  # noqa: S608 - our own
             "AND (finished_at >= ?3 OR anew >= ?3) ORDER BY number DESC",
             (below, floor[0] if floor else 0, since),
         )
-        for *columns, anew in found:
+        for *columns, rewritten_at in found:
             row = HistoryRow(*columns)
-            if anew:
-                times[row.number] = anew
+            if rewritten_at:
+                times[row.number] = rewritten_at
             rows.append(row)
             size += len(row.record) + _ROW_BYTES
             if row.plan not in plans_known and row.plan not in plans:
@@ -508,27 +517,29 @@ class HistoryReader:
                     size += len(plan[1]) + len(plan[2])
             if size >= bytes_max:
                 found.close()
-                beside = records.between(self._connection, row.number, below, since)
-                return HistoryPage(rows, list(plans.values()), row.number, beside, times)
-        beside = records.between(self._connection, floor[0] if floor else 0, below, since)
-        return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, beside, times)
+                feature_records = records.between(self._connection, row.number, below, since)
+                return HistoryPage(rows, list(plans.values()), row.number, feature_records, times)
+        feature_records = records.between(self._connection, floor[0] if floor else 0, below, since)
+        return HistoryPage(rows, list(plans.values()), floor[0] if floor else None, feature_records, times)
 
     def workflows_of(self, ids: Sequence[str]) -> dict[str, str]:
         """`tenants.key_of` the workflow of each of a few executions that is here."""
-        look = "SELECT id, workflow_id FROM executions WHERE id = ?"
-        return dict([row for id in ids for row in self._connection.execute(look, (id,))])
+        query = "SELECT id, workflow_id FROM executions WHERE id = ?"
+        return dict([row for id in ids for row in self._connection.execute(query, (id,))])
 
-    def records(self, owner: str, *, below: int, limit: int) -> list[Recorded]:
+    def records(self, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
         """See store/records.py."""
         return records.newest(self._connection, owner, below=below, limit=limit)
 
-    def recording(self, number: int, unwritten: Sequence[Part], bytes_max: int) -> list[Part]:
+    def recording(
+        self, number: int, unwritten: Sequence[RecordingPart], bytes_max: int
+    ) -> list[RecordingPart]:
         """See store/recording_rows.py."""
         return recording_rows.read(self._connection, number, unwritten, bytes_max)
 
     def has_recording(self, number: int, *, is_unwritten: bool) -> bool:
         """See store/recording_rows.py."""
-        return recording_rows.begins(self._connection, number, is_unwritten=is_unwritten)
+        return recording_rows.has_first_event(self._connection, number, is_unwritten=is_unwritten)
 
     def recordings_page(
         self, *, below: int, first: int, since: float, scan_max: int, bytes_max: int
@@ -550,7 +561,7 @@ class HistoryReader:
         """See store/audit.py."""
         return audit.read_range(self._connection, after, up_to, bytes_max)
 
-    def audit_start(self) -> audit.Place:
+    def audit_start(self) -> audit.ChainPosition:
         """See store/audit.py."""
         return audit.start_of(self._connection)
 
@@ -558,11 +569,13 @@ class HistoryReader:
         """See store/audit.py."""
         return audit.bounds_of(self._connection)
 
-    def audit_lines(self, after: int, up_to: int, count: int) -> tuple[audit.Place, bytes, audit.Place]:
+    def audit_lines(
+        self, after: int, up_to: int, count: int
+    ) -> tuple[audit.ChainPosition, bytes, audit.ChainPosition]:
         """See store/audit.py."""
         return audit.read_lines(self._connection, after, up_to, count)
 
-    def audit_having(
+    def audit_matching(
         self,
         first: int,
         last: int,
@@ -573,7 +586,7 @@ class HistoryReader:
         count: int,
     ) -> tuple[int, list[bytes]]:
         """See store/audit.py."""
-        return audit.read_having(
+        return audit.read_matching(
             self._connection, first, last, tenant, needles, is_rising=is_rising, count=count
         )
 
@@ -596,27 +609,27 @@ class HistoryReader:
         row = self._connection.execute("SELECT control FROM plans WHERE hash = ?", (plan,)).fetchone()
         return row[0] if row else None
 
-    def search(self, wanted: Wanted, *, below: int, limit: int) -> tuple[list[tuple[Any, ...]], int]:
+    def search(self, filters: HistoryFilter, *, below: int, limit: int) -> tuple[list[tuple[Any, ...]], int]:
         """(summaries, how far down it has looked). Summaries (`number, id, workflow_id, status, created_at, started_at,
         finished_at, tags, error, steps_total, steps_done`) are of executions with a number below `below`, highest
         first. What no index finds is looked for in a bounded part: then the second value is where it ends, else 0."""
         conditions: list[str] = []
         values: list[Any] = []
-        tags = [tag_text(*wanted.tag)] if wanted.tag is not None else []
-        if wanted.status is not None:
+        tags = [tag_text(*filters.tag)] if filters.tag is not None else []
+        if filters.status is not None:
             conditions.append("status = ?")
-            values.append(wanted.status)
-            if wanted.status != "completed":
+            values.append(filters.status)
+            if filters.status != "completed":
                 conditions.append("status <> 'completed'")  # else the index of these is not used
-        if wanted.workflow_id is not None:
+        if filters.workflow_id is not None:
             conditions.append("workflow_id = ? AND workflow_id <> ''")
-            values.append(key_of(wanted.tenant or DEFAULT_TENANT, wanted.workflow_id))
-        elif wanted.tenant == DEFAULT_TENANT:
-            conditions.append(_OF_DEFAULT)
-        elif wanted.tenant is not None:
-            tags.append(_tenant_tag(wanted.tenant))
+            values.append(key_of(filters.tenant or DEFAULT_TENANT, filters.workflow_id))
+        elif filters.tenant == DEFAULT_TENANT:
+            conditions.append(_IS_DEFAULT_TENANT)
+        elif filters.tenant is not None:
+            tags.append(_tenant_tag(filters.tenant))
         source = "executions"
-        if tags and (wanted.status in (None, "completed")):
+        if tags and (filters.status in (None, "completed")):
             source = _TAGGED
             conditions.append("tags.tag = ?")
             values.append(tags.pop(0))
@@ -626,24 +639,24 @@ class HistoryReader:
         numbers = "tags.number" if source == _TAGGED else "executions.number"
         conditions.append(f"{numbers} < ?")
         values.append(below)
-        lowest, is_end = self._bound(wanted, below)
+        lowest, is_end = self._scan_limit(filters, below)
         if lowest:
             conditions.append(f"{numbers} >= ?")
             values.append(lowest)
-        if wanted.since is not None:
+        if filters.since is not None:
             conditions.append("created_at >= ?")
-            values.append(wanted.since)
-        if wanted.until is not None:
+            values.append(filters.since)
+        if filters.until is not None:
             conditions.append("created_at < ?")
-            values.append(wanted.until)
-        if wanted.text is not None:
+            values.append(filters.until)
+        if filters.text is not None:
             columns = ("id", "workflow_id", "error", "tags")
             conditions.append(f"({' OR '.join(f'{column} LIKE ? ESCAPE char(92)' for column in columns)})")
-            escaped = re.sub(r"([%_\\])", r"\\\1", wanted.text)
+            escaped = re.sub(r"([%_\\])", r"\\\1", filters.text)
             values += [f"%{escaped}%"] * len(columns)
-        if wanted.sees is not None:
-            sees = wanted.sees
-            self._connection.create_function("is_seen", 1, lambda key: sees(name_of(key)[1]))
+        if filters.is_visible is not None:
+            is_visible = filters.is_visible
+            self._connection.create_function("is_seen", 1, lambda key: is_visible(name_of(key)[1]))
             conditions.append("is_seen(workflow_id)")
         values.append(limit)
         rows = self._connection.execute(
@@ -652,9 +665,9 @@ class HistoryReader:
         ).fetchall()
         return rows, 0 if is_end else lowest
 
-    def _bound(self, wanted: Wanted, below: int) -> tuple[int, bool]:
+    def _scan_limit(self, filters: HistoryFilter, below: int) -> tuple[int, bool]:
         """(the number at which a search without an index ends, 0: none; whether nothing below it can match)."""
-        if (wanted.text, wanted.since, wanted.until, wanted.sees) == (None, None, None, None):
+        if (filters.text, filters.since, filters.until, filters.is_visible) == (None, None, None, None):
             return 0, True
         row = self._connection.execute(
             "SELECT number, created_at FROM executions WHERE number < ? ORDER BY number DESC LIMIT 1 OFFSET ?",
@@ -662,7 +675,7 @@ class HistoryReader:
         ).fetchone()
         if row is None:
             return 0, True
-        return int(row[0]), wanted.since is not None and row[1] < wanted.since
+        return int(row[0]), filters.since is not None and row[1] < filters.since
 
     def latest(
         self, *, since: float, workflow_id: str | None, tenant: str | None, limit: int
@@ -674,7 +687,7 @@ class HistoryReader:
             condition = "workflow_id = ? AND workflow_id <> ''"
             values = [key_of(tenant or DEFAULT_TENANT, workflow_id)]
         elif tenant == DEFAULT_TENANT:
-            condition = _OF_DEFAULT
+            condition = _IS_DEFAULT_TENANT
         elif tenant is not None:
             source, condition, values = _TAGGED, "tags.tag = ?", [_tenant_tag(tenant)]
         numbers = "tags.number" if source == _TAGGED else "executions.number"

@@ -42,7 +42,7 @@ SCAN_MAX: Final = 5_000  # rows looked at for one page: some 5 ms
 RETRY_S_MAX: Final = 10.0
 
 
-class PageRequest(Struct, array_like=True, frozen=True):
+class HistoryPageRequest(Struct, array_like=True, frozen=True):
     """Asks for what ended up to entry `log_index`, at `since` or later, with a number below `below`."""
 
     log_index: int
@@ -56,35 +56,35 @@ class PageRequest(Struct, array_like=True, frozen=True):
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_request_decoder: Final = msgspec.msgpack.Decoder(PageRequest)
+_request_decoder: Final = msgspec.msgpack.Decoder(HistoryPageRequest)
 _page_decoder: Final = msgspec.msgpack.Decoder(HistoryPage)
 _range_decoder: Final = msgspec.msgpack.Decoder(AuditRange)
 _recordings_decoder: Final = msgspec.msgpack.Decoder(RecordingsPage)
 
 
-async def answer_page(request: bytes, stores: Stores, settings: Settings) -> bytes:
+async def serve_page(request: bytes, stores: Stores, settings: Settings) -> bytes:
     """The page that is asked for. The caller has seen to it that history.db is as far as the request's log_index.
 
     Raises Unavailable when this history is not whole itself, msgspec.DecodeError.
     """
-    asked = _request_decoder.decode(request)
-    if not stores.is_whole:
+    page_request = _request_decoder.decode(request)
+    if not stores.is_complete:
         raise Unavailable("the history of this node is not whole itself; ask another voter")
-    if stores.history_index < asked.log_index:
+    if stores.history_index < page_request.log_index:
         raise Unavailable(
-            f"history is written up to entry {stores.history_index}, {asked.log_index} is asked for"
+            f"history is written up to entry {stores.history_index}, {page_request.log_index} is asked for"
         )
-    if asked.audit is not None:
-        after, up_to = asked.audit
+    if page_request.audit is not None:
+        after, up_to = page_request.audit
         bytes_max = settings.history_page_bytes_max
         return _encode(await stores.read_history(lambda reader: reader.audit_range(after, up_to, bytes_max)))
-    if asked.recordings is not None:
-        below, first = asked.recordings
+    if page_request.recordings is not None:
+        below, first = page_request.recordings
         found = await stores.read_history(
             lambda reader: reader.recordings_page(
                 below=below,
                 first=first,
-                since=asked.since,
+                since=page_request.since,
                 scan_max=SCAN_MAX,
                 bytes_max=settings.history_page_bytes_max,
             )
@@ -92,9 +92,9 @@ async def answer_page(request: bytes, stores: Stores, settings: Settings) -> byt
         return _encode(found)
     page = await stores.read_history(
         lambda reader: reader.page(
-            below=asked.below,
-            since=asked.since,
-            plans_known=set(asked.plans_known),
+            below=page_request.below,
+            since=page_request.since,
+            plans_known=set(page_request.plans_known),
             scan_max=SCAN_MAX,
             bytes_max=settings.history_page_bytes_max,
         )
@@ -102,7 +102,7 @@ async def answer_page(request: bytes, stores: Stores, settings: Settings) -> byt
     return _encode(page)
 
 
-def index_asked_for(request: bytes) -> int:
+def requested_log_index(request: bytes) -> int:
     """The log_index of a request. Raises msgspec.DecodeError."""
     return _request_decoder.decode(request).log_index
 
@@ -141,7 +141,7 @@ class HistoryCopier:
         failures = 0
         while True:
             self._wake.clear()
-            if self._stores.is_whole:
+            if self._stores.is_complete:
                 await self._wake.wait()
                 continue
             try:
@@ -172,48 +172,48 @@ class HistoryCopier:
         """Copy one page of the gap, which there must be; its bytes. Raises what `run` waits out."""
         gap = self._stores.gap
         assert gap is not None, "copied while there is a gap"
-        request = PageRequest(gap.log_index, gap.since, gap.below, list(self._plans_known))
-        answer = await self._fetch_page(_encode(request))
-        page = _page_decoder.decode(answer)
+        request = HistoryPageRequest(gap.log_index, gap.since, gap.below, list(self._plans_known))
+        response = await self._fetch_page(_encode(request))
+        page = _page_decoder.decode(response)
         if page.below is not None and page.below >= gap.below:
             raise Unavailable(f"the page after {gap.below} leads to {page.below}: the source is damaged")
         added = await self._stores.copy_in(page, gap, now=self._now())
         self._plans_known.extend(plan.hash for plan in page.plans)
         if self._stores.gap is None:
             self._plans_known.clear()
-        self._copied(added, len(answer))
-        return len(answer)
+        self._record_progress(added, len(response))
+        return len(response)
 
     async def copy_audit(self) -> int:
         """The same for the audit log, oldest records first."""
         gap = self._stores.audit_gap
         assert gap is not None, "copied while there is a gap"
-        request = PageRequest(self._stores.history_index, 0.0, 0, audit=(gap.next - 1, gap.last))
-        answer = await self._fetch_page(_encode(request))
-        self._copied(await self._stores.copy_audit(_range_decoder.decode(answer)), len(answer))
-        return len(answer)
+        request = HistoryPageRequest(self._stores.history_index, 0.0, 0, audit=(gap.next - 1, gap.last))
+        response = await self._fetch_page(_encode(request))
+        self._record_progress(await self._stores.copy_audit(_range_decoder.decode(response)), len(response))
+        return len(response)
 
     async def copy_recordings(self) -> int:
         """The same for recordings. The source is as far as this history, so what the log brings here follows on."""
         gap = self._stores.recordings_gap
         assert gap is not None, "copied while there is a gap"
         index = max(gap.log_index, self._stores.history_index)
-        answer = await self._fetch_page(
-            _encode(PageRequest(index, gap.since, 0, recordings=(gap.below, gap.first)))
+        response = await self._fetch_page(
+            _encode(HistoryPageRequest(index, gap.since, 0, recordings=(gap.below, gap.first)))
         )
-        page = _recordings_decoder.decode(answer)
+        page = _recordings_decoder.decode(response)
         if page.next is not None and (page.next[0], -page.next[1]) >= (gap.below, -gap.first):
             raise Unavailable(
                 f"the recordings below {gap.below} lead to {page.next[0]}: the source is damaged"
             )
         await self._stores.copy_recordings(page, gap)
-        self._copied(0, len(answer))
-        return len(answer)
+        self._record_progress(0, len(response))
+        return len(response)
 
-    def _copied(self, rows: int, size: int) -> None:
+    def _record_progress(self, rows: int, size: int) -> None:
         self.rows_copied += rows
         self.bytes_copied += size
-        if self._stores.is_whole:
+        if self._stores.is_complete:
             log.info(
                 "history is whole",
                 extra={"event": "coordinator.history_complete", "rows": self.rows_copied},
@@ -250,6 +250,6 @@ def chunks_of(data: bytes) -> Iterator[bytes]:
         yield data[at : at + CHUNK_BYTES]
 
 
-async def joined(chunks: AsyncIterator[bytes]) -> bytes:
+async def join_chunks(chunks: AsyncIterator[bytes]) -> bytes:
     """The other side of `chunks_of`."""
     return b"".join([chunk async for chunk in chunks])

@@ -13,23 +13,23 @@ from typing import Any, Final
 
 import msgspec
 
-from node.coordinator.state.levels import LEVEL, check_spoken
+from node.coordinator.state.feature_levels import LEVEL, check_level_supported
 from node.coordinator.state.limits import Limits
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import EXECUTIONS, State, decode_execution
 from node.coordinator.state.store.flush import FlushJob
-from node.coordinator.state.store.shelf import LiveShelf
+from node.coordinator.state.store.key_row_reader import LiveKeyRowReader
 from node.coordinator.state.store.sqlite import StoreDamaged, insert_rows, open_database, open_reader
-from node.coordinator.state.tables import Stored
+from node.coordinator.state.tables import SqliteTable
 
 _FORMAT: Final = 2  # 1 had no members, tokens and named clients: they are then empty
 _FORMATS_READ: Final = (1, 2)
-_META: Final = Stored(
+_META: Final = SqliteTable(
     "meta",
     "one INTEGER, applied_index INTEGER, term INTEGER, now REAL, accepted INTEGER, limits BLOB",
     home="cluster",
 )
-_BESIDE: Final = (_META, EXECUTIONS)
+_SPECIAL_TABLES: Final = (_META, EXECUTIONS)
 """Tables whose rows are not made from one part of the state each."""
 _CHUNK_BYTES: Final = 256 * 1024
 _CHUNK_BYTES_MAX: Final = 256 * 1024 * 1024  # a frame above this is damage: one row is at most an execution
@@ -46,14 +46,14 @@ class LiveStore:
         self._path = path
         self._level = level
         self._tables = tables
-        self._stored: dict[str, Stored] = {table.name: table for table in (*tables, *_BESIDE)}
+        self._stored: dict[str, SqliteTable] = {table.name: table for table in (*tables, *_SPECIAL_TABLES)}
         schema = ";".join([table.schema for table in self._stored.values()])
         self._connection = open_database(path, schema, version=_FORMAT, reads=_FORMATS_READ)
-        self.shelf = LiveShelf(path)
+        self.key_row_reader = LiveKeyRowReader(path)
 
     def close(self) -> None:
         """Let go of the file."""
-        self.shelf.close()
+        self.key_row_reader.close()
         self._connection.close()
 
     def load(self) -> tuple[State, int, int]:
@@ -61,10 +61,10 @@ class LiveStore:
         StoreDamaged."""
         found = self._connection.execute("SELECT level FROM level").fetchone()
         level = found[0] if found else 1
-        check_spoken(level, self._level)  # before anything is read that this version may not know
+        check_level_supported(level, self._level)  # before anything is read that this version may not know
         self._check_known()
         state = State(self._tables)
-        state.key_rows.shelf = self.shelf
+        state.key_rows.reader = self.key_row_reader
         meta = self._connection.execute(_META.select).fetchone()
         if meta is None:
             return state, 0, 0
@@ -73,7 +73,7 @@ class LiveStore:
             state.limits = _limits_decoder.decode(limits)
             for table in self._tables:
                 table.load(state, self._connection.execute(table.select))
-            state.loaded()
+            state.rebuild_indexes()
             for _, row in self._connection.execute(EXECUTIONS.select):
                 state.add_loaded(decode_execution(row))
         except (msgspec.DecodeError, KeyError, ValueError) as error:
@@ -85,8 +85,8 @@ class LiveStore:
         ours = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
         names = self._connection.execute(ours).fetchall()
         for (name,) in names:
-            look = f"SELECT 1 FROM {name} LIMIT 1"  # noqa: S608 - a name of this file
-            if name not in self._stored and self._connection.execute(look).fetchone():
+            query = f"SELECT 1 FROM {name} LIMIT 1"  # noqa: S608 - a name of this file
+            if name not in self._stored and self._connection.execute(query).fetchone():
                 raise StoreDamaged(f"{self._path} has rows of {name!r}, which this version does not know")
 
     def write(self, job: FlushJob) -> None:
@@ -145,7 +145,7 @@ class LiveStore:
                 if name not in self._stored:
                     raise StoreDamaged(f"the snapshot has a table {name!r} that this version does not know")
                 if name == "level":
-                    check_spoken(rows[0][1], self._level)
+                    check_level_supported(rows[0][1], self._level)
                 connection.executemany(self._stored[name].put, rows)
             state, index, _ = self.load()
             connection.execute("COMMIT")
@@ -160,7 +160,7 @@ def _roll_back(connection: sqlite3.Connection) -> None:
         connection.execute("ROLLBACK")
 
 
-def _chunks(reader: sqlite3.Connection, tables: Iterable[Stored]) -> Iterator[bytes]:
+def _chunks(reader: sqlite3.Connection, tables: Iterable[SqliteTable]) -> Iterator[bytes]:
     try:
         yield b""
         for table in tables:

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from msgspec import Raw, Struct
 
-from node.coordinator.state.recordings import Part, encode_moves
+from node.coordinator.state.executions.recordings import RecordingPart, encode_recorded_events
 
 SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS recordings (number INTEGER PRIMARY KEY, seen INTEGER NOT NULL, ended REAL NOT NULL,
@@ -32,13 +32,13 @@ HEAD: Final = "number, seen, ended, retried_as, kept, bytes, beside"
 MOVES_MAX: Final = (1 << 24) - 1
 """Of one recording: the place of a part has 24 bits for its first move. Some 500 MiB of the smallest moves."""
 ROW_BYTES: Final = 48  # of a row without its moves, with what indexes have of it
-RESEALED: Final = 1 << 62
+REENCRYPTED: Final = 1 << 62
 """As `seen`: the recording had plain values that are sealed in the record. No move of it is taken any more."""
 
 _split: Final = msgspec.msgpack.Decoder(list[Raw]).decode
 
 
-class Head(Struct, array_like=True, gc=False):
+class RecordingHead(Struct, array_like=True, gc=False):
     """`ended` and `retried_as` are as they were after `seen` moves: of two heads the one that has seen more is
     right."""
 
@@ -65,21 +65,23 @@ class RecordingsPage(Struct, array_like=True, frozen=True):
     """Highest number first. `next`: (below, first) of the next page; None: this was the last. The empty page of
     executions with which a release without recordings answers reads as an empty one of these."""
 
-    heads: list[Head]
-    parts: list[Part]
+    heads: list[RecordingHead]
+    parts: list[RecordingPart]
     next: tuple[int, int] | None
 
 
-def place_of(recording: int, move: int = 0) -> int:
+def part_key(recording: int, move: int = 0) -> int:
     """The key of the part that begins with this move."""
     return recording << 24 | move
 
 
-def follow(head: Head, part: Part, bytes_max: int) -> tuple[Part | None, bool]:
+def append_part(
+    head: RecordingHead, part: RecordingPart, bytes_max: int
+) -> tuple[RecordingPart | None, bool]:
     """Count to `head` the moves of `part` that follow those it has: (these, whether the bound has left any out). A
     part that has to be cut and cannot be read has none."""
     known = head.kept - part.first
-    if not 0 <= known < part.count or head.seen == RESEALED:
+    if not 0 <= known < part.count or head.seen == REENCRYPTED:
         return None, False
     size = len(part.moves) - (1 if part.count < 16 else 3 if part.count < 65_536 else 5)  # the list's own
     if not known and head.bytes + size <= bytes_max and head.kept + part.count <= MOVES_MAX:
@@ -87,50 +89,52 @@ def follow(head: Head, part: Part, bytes_max: int) -> tuple[Part | None, bool]:
         head.bytes += size
         return part, False
     try:
-        moves = _split(part.moves)[known:]
+        events = _split(part.moves)[known:]
     except (msgspec.MsgspecError, RecursionError):
         return None, False
     first = head.kept
-    for move in moves:
-        if head.bytes + len(move) > bytes_max or head.kept == MOVES_MAX:
+    for event in events:
+        if head.bytes + len(event) > bytes_max or head.kept == MOVES_MAX:
             break
         head.kept += 1
-        head.bytes += len(move)
+        head.bytes += len(event)
     count = head.kept - first
-    return Part(head.number, first, count, encode_moves(moves[:count])) if count else None, count < len(moves)
+    return RecordingPart(
+        head.number, first, count, encode_recorded_events(events[:count])
+    ) if count else None, count < len(events)
 
 
 def read(
-    connection: sqlite3.Connection, number: int, unwritten: Iterable[Part], bytes_max: int
-) -> list[Part]:
+    connection: sqlite3.Connection, number: int, unwritten: Iterable[RecordingPart], bytes_max: int
+) -> list[RecordingPart]:
     """A recording as it will be kept once `unwritten` is written: in order, without hole or overlap."""
-    with _one_moment(connection):
+    with _read_transaction(connection):
         row = connection.execute(f"SELECT {HEAD} FROM recordings WHERE number = ?", (number,)).fetchone()  # noqa: S608 - our own names
-        head = Head(*row) if row else Head(number)
+        head = RecordingHead(*row) if row else RecordingHead(number)
         parts = list(_parts(connection, head, 0))
-    return parts + [more for part in unwritten if (more := follow(head, part, bytes_max)[0]) is not None]
+    return parts + [more for part in unwritten if (more := append_part(head, part, bytes_max)[0]) is not None]
 
 
-def begins(connection: sqlite3.Connection, number: int, *, is_unwritten: bool) -> bool:
+def has_first_event(connection: sqlite3.Connection, number: int, *, is_unwritten: bool) -> bool:
     """Is its first move kept, or will it be? `is_unwritten`: that waits for a flush."""
     row = connection.execute("SELECT kept, seen FROM recordings WHERE number = ?", (number,)).fetchone()
     kept, seen = row or (0, 0)
-    return kept > 0 or (is_unwritten and seen != RESEALED)
+    return kept > 0 or (is_unwritten and seen != REENCRYPTED)
 
 
 def page(
     connection: sqlite3.Connection, *, below: int, first: int, since: float, scan_max: int, bytes_max: int
 ) -> RecordingsPage:
     """Of a `RecordingsGap`. Looks at `scan_max` heads; ends once it has `bytes_max` bytes, with one part at least."""
-    heads: list[Head] = []
-    parts: list[Part] = []
+    heads: list[RecordingHead] = []
+    parts: list[RecordingPart] = []
     size = 0
-    with _one_moment(connection):
+    with _read_transaction(connection):
         rows = connection.execute(
             f"SELECT {HEAD} FROM recordings WHERE number < ? ORDER BY number DESC LIMIT ?",  # noqa: S608 - our own names
             (below, scan_max),
         ).fetchall()
-        for head in [Head(*row) for row in rows if not 0 < row[2] < since]:
+        for head in [RecordingHead(*row) for row in rows if not 0 < row[2] < since]:
             heads.append(head)
             for part in _parts(connection, head, first if head.number == below - 1 else 0):
                 parts.append(part)
@@ -142,16 +146,16 @@ def page(
     return RecordingsPage(heads, parts, (rows[-1][0], 0) if len(rows) == scan_max else None)
 
 
-def _parts(connection: sqlite3.Connection, head: Head, first: int) -> Iterator[Part]:
+def _parts(connection: sqlite3.Connection, head: RecordingHead, first: int) -> Iterator[RecordingPart]:
     """Those that have the moves from `first` up to `head.kept`."""
     if first >= head.kept:
         return
-    number, low = head.number, place_of(head.number)
-    count, moves = connection.execute(
+    number, low = head.number, part_key(head.number)
+    count, events = connection.execute(
         "SELECT count, CAST(moves AS BLOB) FROM recordings WHERE number = ?", (number,)
     ).fetchone()
     if count > first:
-        yield Part(number, 0, count, moves)
+        yield RecordingPart(number, 0, count, events)
     if count == head.kept:
         return
     found = connection.execute(
@@ -160,13 +164,13 @@ def _parts(connection: sqlite3.Connection, head: Head, first: int) -> Iterator[P
         (low, low + first, low + head.kept),
     )
     with closing(found):
-        for place, count, moves in found:
-            if place - low + count > first:
-                yield Part(number, place - low, count, moves)
+        for key, count, events in found:
+            if key - low + count > first:
+                yield RecordingPart(number, key - low, count, events)
 
 
 @contextmanager
-def _one_moment(connection: sqlite3.Connection) -> Iterator[None]:
+def _read_transaction(connection: sqlite3.Connection) -> Iterator[None]:
     connection.execute("BEGIN")
     try:
         yield

@@ -17,24 +17,29 @@ from typing import Any, Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from node.coordinator.state.effects import Finished
-from node.coordinator.state.recordings import Moved, Part, encode_moves, parts_of
+from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.recordings import (
+    NumberedEvent,
+    RecordingPart,
+    encode_recorded_events,
+    parts_of,
+)
 from node.coordinator.state.store.recording_rows import (
     HEAD,
     MOVES_MAX,
-    RESEALED,
+    REENCRYPTED,
     ROW_BYTES,
-    Head,
+    RecordingHead,
     RecordingsGap,
     RecordingsPage,
-    follow,
-    place_of,
+    append_part,
+    part_key,
 )
 from node.coordinator.state.store.sqlite import insert_rows
 
 _IN_HEAD_BYTES_MAX: Final = 2048  # a head is written anew with each part that follows
-_GONE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms
-_GONE_BYTES: Final = 8 * 1024 * 1024  # what a flush removes beyond what it adds, while there is too much
+_DELETE_ROWS: Final = 2000  # heads that are removed at once: some 5 ms
+_DELETE_BYTES: Final = 8 * 1024 * 1024  # what a flush removes beyond what it adds, while there is too much
 _LISTED: Final = "(SELECT value FROM json_each(?1))"
 _SIZE: Final = f"number, beside, beside + length(moves) + {ROW_BYTES}"
 _PUT_NEW: Final = (
@@ -48,7 +53,7 @@ _PUT_HEADS: Final = (
 _PUT_PARTS: Final = "INSERT OR REPLACE INTO recording_parts VALUES {}"
 
 
-class Bounds(NamedTuple):
+class RecordingLimits(NamedTuple):
     """See the settings `recordings_…`."""
 
     execution_bytes_max: int
@@ -56,7 +61,7 @@ class Bounds(NamedTuple):
     keep_s: float
 
 
-class Figures(Struct):
+class RecordingStats(Struct):
     """Bytes that are kept; and since the start, recordings that met their own bound, and that went for room."""
 
     bytes: int = 0
@@ -67,22 +72,20 @@ class Figures(Struct):
 class RecordingStore:
     """Owner of the tables of recording_rows.py. Each transaction that changes them ends with `settle`."""
 
-    def __init__(self, connection: sqlite3.Connection, bounds: Bounds) -> None:
+    def __init__(self, connection: sqlite3.Connection, limits: RecordingLimits) -> None:
         self._connection = connection
-        self._bounds = bounds
-        self.figures = Figures()
+        self._limits = limits
+        self.stats = RecordingStats()
         """As of the last transaction, as `gap` is. Any thread may read both."""
         self.gap: RecordingsGap | None = None
-        self._pending = Figures()
-        self.settle(is_committed=False)
+        self._pending = RecordingStats()
+        self.end_transaction(is_committed=False)
 
-    def settle(self, *, is_committed: bool) -> None:
+    def end_transaction(self, *, is_committed: bool) -> None:
         """The transaction is over."""
         found = self._connection.execute("SELECT bytes FROM recordings_size").fetchone()
-        self.figures = replace(
-            self._pending if is_committed else self.figures, bytes=found[0] if found else 0
-        )
-        self._pending = replace(self.figures)
+        self.stats = replace(self._pending if is_committed else self.stats, bytes=found[0] if found else 0)
+        self._pending = replace(self.stats)
         found = self._connection.execute(
             "SELECT log_index, since, below, first FROM recordings_gap"
         ).fetchone()
@@ -90,57 +93,60 @@ class RecordingStore:
 
     # ---- what comes -------------------------------------------------------------------------------------------
 
-    def write(self, moved: Sequence[Moved], ended: Sequence[Finished]) -> None:
+    def write(self, numbered_events: Sequence[NumberedEvent], ended: Sequence[FinishedExecution]) -> None:
         """What a flush brings. For the usual execution, which begins and ends within it, this calls only the
         encoder."""
-        if not self._bounds.bytes_max:
+        if not self._limits.bytes_max:
             return
         ends = {each.execution.recording: each.execution for each in ended}
         ends.pop(0, None)
         new: dict[int, list[Struct]] = {}
-        later: list[Moved] = []
-        for recording, number, move in moved:
+        later: list[NumberedEvent] = []
+        for recording, number, event in numbered_events:
             if not number:
-                new[recording] = [move]
+                new[recording] = [event]
             elif recording in new and len(new[recording]) == number:
-                new[recording] += (move,)
+                new[recording] += (event,)
             else:
-                later += ((recording, number, move),)
+                later += ((recording, number, event),)
         parts = parts_of(later)
         unusual = {part.recording for part in parts} | self._heads_from(min(new, default=None))
-        small = min(_IN_HEAD_BYTES_MAX, self._bounds.execution_bytes_max)
-        encoded = list(map(encode_moves, new.values()))
+        small = min(_IN_HEAD_BYTES_MAX, self._limits.execution_bytes_max)
+        encoded = list(map(encode_recorded_events, new.values()))
         rows: list[tuple[int, int, float, bytes]] = []
-        begun: list[Part] = []
+        begun: list[RecordingPart] = []
         added = 0
-        for recording, count, moves, size in zip(
+        for recording, count, events, size in zip(
             new, map(len, new.values()), encoded, map(len, encoded), strict=True
         ):
             x = ends[recording] if recording in ends else None  # noqa: SIM401 - no call
             is_retried = x is not None and (x.moves != count or x.number != recording)
             if size > small or is_retried or recording in unusual:
-                begun += (Part(recording, 0, count, moves),)
+                begun += (RecordingPart(recording, 0, count, events),)
                 continue
-            rows += ((recording, count, 0.0 if x is None else x.finished_at, moves),)
+            rows += ((recording, count, 0.0 if x is None else x.finished_at, events),)
             added += size
             if x is not None:
                 del ends[recording]
         self._pending.bytes += added + ROW_BYTES * len(rows)
         insert_rows(self._connection, _PUT_NEW, rows, blob=None)
         parts = begun + parts
-        news = [Head(part.recording, part.first + part.count) for part in parts]
-        news += [
-            Head(n, x.moves, x.finished_at, None if x.number == n else x.number) for n, x in ends.items()
+        updates = [RecordingHead(part.recording, part.first + part.count) for part in parts]
+        updates += [
+            RecordingHead(n, x.moves, x.finished_at, None if x.number == n else x.number)
+            for n, x in ends.items()
         ]
-        self._merge(news, parts)
+        self._merge(updates, parts)
 
     def copy_in(self, page: RecordingsPage, *, flushed_at: float) -> None:
         """A page of the gap. `executions` has all that had ended before `flushed_at`, unless retention has come by."""
         connection, numbers = self._connection, json.dumps([head.number for head in page.heads])
-        self.reseal([head.number for head in page.heads if head.seen == RESEALED], now=flushed_at)
+        self.block_after_reencryption(
+            [head.number for head in page.heads if head.seen == REENCRYPTED], now=flushed_at
+        )
         self._merge(page.heads, page.parts)
         self._remove(
-            f"number IN {_LISTED} AND ended > 0 AND ended < ?2 AND seen <> {RESEALED} AND NOT EXISTS "  # noqa: S608 - our own names
+            f"number IN {_LISTED} AND ended > 0 AND ended < ?2 AND seen <> {REENCRYPTED} AND NOT EXISTS "  # noqa: S608 - our own names
             "(SELECT 1 FROM executions WHERE executions.number = coalesce(retried_as, recordings.number))",
             (numbers, flushed_at),
         )
@@ -154,46 +160,46 @@ class RecordingStore:
         found = self._connection.execute("SELECT number FROM recordings WHERE number >= ?", (number,))
         return {number for (number,) in found}
 
-    def _merge(self, news: Sequence[Head], parts: Iterable[Part]) -> None:
+    def _merge(self, updates: Sequence[RecordingHead], parts: Iterable[RecordingPart]) -> None:
         """`news`: what is known of each recording that has parts here, and of others."""
-        if not news:
+        if not updates:
             return
-        by_recording: defaultdict[int, list[Part]] = defaultdict(list)
+        by_recording: defaultdict[int, list[RecordingPart]] = defaultdict(list)
         for part in parts:
             if 0 <= part.first < MOVES_MAX:
                 by_recording[part.recording].append(part)
         found = self._connection.execute(
             f"SELECT {HEAD} FROM recordings WHERE number IN {_LISTED}",  # noqa: S608 - our own names
-            (json.dumps([each.number for each in news]),),
+            (json.dumps([each.number for each in updates]),),
         )
-        heads = {row[0]: Head(*row) for row in found}
+        heads = {row[0]: RecordingHead(*row) for row in found}
         known = set(heads)
-        for each in news:
-            head = heads.setdefault(each.number, Head(each.number))
+        for each in updates:
+            head = heads.setdefault(each.number, RecordingHead(each.number))
             if (each.seen, each.ended) > (head.seen, head.ended):
                 head.seen, head.ended, head.retried_as = each.seen, each.ended, each.retried_as
-        taken: list[Part] = []
+        taken: list[RecordingPart] = []
         changed: list[tuple[Any, ...]] = []
         for number, head in heads.items():
             before = head.beside
-            taken += self._take(head, by_recording[number])
+            taken += self._select_parts(head, by_recording[number])
             if number in known or head.beside or self._may_be_filled(number):
                 self._pending.bytes += head.beside - before + (0 if number in known else ROW_BYTES)
                 changed.append(astuple(head))
-        rows = [(place_of(part.recording, part.first), part.count, part.moves) for part in taken]
+        rows = [(part_key(part.recording, part.first), part.count, part.moves) for part in taken]
         insert_rows(self._connection, _PUT_PARTS, rows, blob=2)
         insert_rows(self._connection, _PUT_HEADS, changed, blob=None)
 
-    def _take(self, head: Head, parts: list[Part]) -> list[Part]:
+    def _select_parts(self, head: RecordingHead, parts: list[RecordingPart]) -> list[RecordingPart]:
         """Those to be written; `head` counts them."""
-        if head.seen == RESEALED or not parts:
+        if head.seen == REENCRYPTED or not parts:
             return []
         may_be_filled = self._may_be_filled(head.number)
         if may_be_filled and head.beside:
             parts = parts + self._take_out_loose(head, min(part.first for part in parts))
-        taken: list[Part] = []
+        taken: list[RecordingPart] = []
         for part in sorted(parts, key=lambda part: (part.first, -part.count)):
-            following, is_cut = follow(head, part, self._bounds.execution_bytes_max)
+            following, is_cut = append_part(head, part, self._limits.execution_bytes_max)
             if following is not None:
                 taken.append(following)
             elif may_be_filled and part.first > head.kept and not (taken and taken[-1].first == part.first):
@@ -204,9 +210,9 @@ class RecordingStore:
         head.beside += sum([len(part.moves) + ROW_BYTES for part in taken])
         return taken
 
-    def _take_out_loose(self, head: Head, first: int) -> list[Part]:
+    def _take_out_loose(self, head: RecordingHead, first: int) -> list[RecordingPart]:
         """Those that parts from the move `first` on may reach, or replace."""
-        low = place_of(head.number)
+        low = part_key(head.number)
         where = "FROM recording_parts WHERE place BETWEEN ? AND ?"
         places = (low + max(first, head.kept), low + MOVES_MAX)
         rows = self._connection.execute(
@@ -214,23 +220,23 @@ class RecordingStore:
         ).fetchall()
         if rows:
             self._connection.execute(f"DELETE {where}", places)
-        head.beside -= sum([len(moves) + ROW_BYTES for _, _, moves in rows])
-        return [Part(head.number, place - low, count, moves) for place, count, moves in rows]
+        head.beside -= sum([len(events) + ROW_BYTES for _, _, events in rows])
+        return [RecordingPart(head.number, place - low, count, events) for place, count, events in rows]
 
     def _may_be_filled(self, number: int) -> bool:
         return self.gap is not None and number < self.gap.below
 
     # ---- what goes --------------------------------------------------------------------------------------------
 
-    def tidy(self, now: float, *, added: int) -> None:
+    def enforce_limits(self, now: float, *, added: int) -> None:
         """A bounded piece of what is too old or too much, and the sum of the rest: last in each transaction that
         changes anything. `added`: recordings that it has brought."""
-        pending, bounds = self._pending, self._bounds
+        pending, limits = self._pending, self._limits
         oldest = "ended > 0 AND ended < ? ORDER BY ended LIMIT ?"
-        self._remove(oldest, (now - bounds.keep_s, max(_GONE_ROWS, 2 * added)))
-        enough = max(bounds.bytes_max, self.figures.bytes - _GONE_BYTES)
+        self._remove(oldest, (now - limits.keep_s, max(_DELETE_ROWS, 2 * added)))
+        enough = max(limits.bytes_max, self.stats.bytes - _DELETE_BYTES)
         for order in ("ended > 0 ORDER BY ended", "ended = 0 ORDER BY number"):
-            while pending.bytes > enough and (rows := self._sizes(f"{order} LIMIT ?", (_GONE_ROWS,))):
+            while pending.bytes > enough and (rows := self._sizes(f"{order} LIMIT ?", (_DELETE_ROWS,))):
                 count, left = 0, pending.bytes
                 while count < len(rows) and left > enough:
                     left -= rows[count][2]
@@ -245,11 +251,11 @@ class RecordingStore:
         self._remove(f"number IN {_LISTED} AND +ended > 0 AND retried_as IS NULL", numbers)
         self._remove(f"retried_as IN {_LISTED} AND +ended > 0", numbers)
 
-    def reseal(self, recordings: Collection[int], *, now: float) -> None:
+    def block_after_reencryption(self, recordings: Collection[int], *, now: float) -> None:
         """Delete them, and take none of their moves for as long as another node, or the log, may bring them."""
         if numbers := sorted(set(recordings) - {0}):
             self._remove(f"number IN {_LISTED}", (json.dumps(numbers),))
-            heads = [astuple(Head(number, RESEALED, now)) for number in numbers]
+            heads = [astuple(RecordingHead(number, REENCRYPTED, now)) for number in numbers]
             insert_rows(self._connection, _PUT_HEADS, heads, blob=None)
             self._pending.bytes += ROW_BYTES * len(numbers)
 
@@ -283,13 +289,13 @@ class RecordingStore:
         )
         connection.executemany(
             "DELETE FROM recording_parts WHERE place BETWEEN ? AND ?",
-            [(place_of(number), place_of(number, MOVES_MAX)) for number, beside, _ in rows if beside],
+            [(part_key(number), part_key(number, MOVES_MAX)) for number, beside, _ in rows if beside],
         )
         self._pending.bytes -= sum([row[2] for row in rows])
         connection.execute("PRAGMA incremental_vacuum(256)")
 
     def _note_size(self) -> None:
-        if self._pending.bytes != self.figures.bytes:
+        if self._pending.bytes != self.stats.bytes:
             self._connection.execute(
                 "INSERT OR REPLACE INTO recordings_size VALUES (1, ?)", (self._pending.bytes,)
             )
@@ -298,14 +304,14 @@ class RecordingStore:
 
     def mark_gap(self, index: int, *, since: float, below: int) -> None:
         """See `HistoryStore.mark_gap`."""
-        if self._bounds.bytes_max:
+        if self._limits.bytes_max:
             values = (index, since if self.gap is None else min(since, self.gap.since), below)
             self._connection.execute("INSERT OR REPLACE INTO recordings_gap VALUES (1, ?, ?, ?, 0)", values)
 
-    def after_snapshot(self, *, accepted: int, going_on: Collection[int]) -> None:
+    def after_snapshot(self, *, accepted: int, live_recordings: Collection[int]) -> None:
         """`going_on`: recordings of which more will be heard. The others that were live here have ended unseen, and
         nothing would ever remove them: the copy brings them anew, if they are still kept."""
-        self._remove(f"ended = 0 AND number NOT IN {_LISTED}", (json.dumps(list(going_on)),))
+        self._remove(f"ended = 0 AND number NOT IN {_LISTED}", (json.dumps(list(live_recordings)),))
         self._note_size()
         self._connection.execute("UPDATE recordings_gap SET below = ?1 WHERE below > ?1", (accepted + 1,))
 

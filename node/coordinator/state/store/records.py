@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import astuple
 
-from node.coordinator.state.effects import Recorded
+from node.coordinator.state.effects import FeatureRecord
 
 SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS records (owner TEXT NOT NULL, line INTEGER NOT NULL, number INTEGER NOT NULL,
@@ -20,10 +20,10 @@ CREATE TABLE IF NOT EXISTS records (owner TEXT NOT NULL, line INTEGER NOT NULL, 
 CREATE INDEX IF NOT EXISTS records_by_age ON records (number, at);
 """
 COLUMNS: Final = "owner, line, number, at, row"
-_CUT_MAX: Final = 2_000  # rows that retention may remove with one flush; or twice as many as it adds
+_RETENTION_ROWS: Final = 2_000  # rows that retention may remove with one flush; or twice as many as it adds
 
 
-def write(connection: sqlite3.Connection, rows: Iterable[Recorded]) -> None:
+def write(connection: sqlite3.Connection, rows: Iterable[FeatureRecord]) -> None:
     """Add lines, or write them anew. Of each the later one stays: after a restart, or in a copy from another node, the
     earlier one may come last."""
     connection.executemany(
@@ -38,26 +38,26 @@ def forget(connection: sqlite3.Connection, *, before: float, up_to: int, count_m
     connection.execute(
         "DELETE FROM records WHERE (owner, line) IN (SELECT owner, line FROM (SELECT owner, line, number, at FROM "
         "records ORDER BY number, at LIMIT ?) WHERE at < ? OR number <= ?)",
-        (max(_CUT_MAX, 2 * count_max), before, up_to),
+        (max(_RETENTION_ROWS, 2 * count_max), before, up_to),
     )
 
 
-def between(connection: sqlite3.Connection, low: int, below: int, since: float) -> list[Recorded]:
+def between(connection: sqlite3.Connection, low: int, below: int, since: float) -> list[FeatureRecord]:
     """Those of places from `low` on and below `below`, written at `since` or later."""
     found = connection.execute(
         f"SELECT {COLUMNS} FROM records WHERE number >= ? AND number < ? AND at >= ? ORDER BY number",  # noqa: S608 - our own names
         (low, below, since),
     )
-    return [Recorded(*row) for row in found]
+    return [FeatureRecord(*row) for row in found]
 
 
-def newest(connection: sqlite3.Connection, owner: str, *, below: int, limit: int) -> list[Recorded]:
+def newest(connection: sqlite3.Connection, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
     """The last lines of an owner, newest first, before the line `below`."""
     found = connection.execute(
         f"SELECT {COLUMNS} FROM records WHERE owner = ? AND line < ? ORDER BY line DESC LIMIT ?",  # noqa: S608 - our own names
         (owner, below, limit),
     )
-    return [Recorded(*row) for row in found]
+    return [FeatureRecord(*row) for row in found]
 
 
 def page(

@@ -17,7 +17,7 @@ SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS rewritten (number INTEGER PRIMARY KEY, id TEXT NOT NULL, at REAL NOT NULL);
 CREATE INDEX IF NOT EXISTS rewritten_by_id ON rewritten (id);
 """
-WHEN: Final = "(SELECT max(at) FROM rewritten WHERE rewritten.id = executions.id)"
+REWRITTEN_AT_SQL: Final = "(SELECT max(at) FROM rewritten WHERE rewritten.id = executions.id)"
 """A column for rows of `executions`; also of one that was retried since, under another number."""
 _KEEP_S: Final = 31 * 86_400.0  # at least: as long as what the steps have printed
 
@@ -29,7 +29,7 @@ class _Row(Protocol):
     def id(self) -> str: ...
 
 
-def to_flush(connection: sqlite3.Connection, job: FlushJob, *, keeps_aside: bool) -> list[FinishedRow]:
+def to_flush(connection: sqlite3.Connection, job: FlushJob, *, retains_replaced: bool) -> list[FinishedRow]:
     """The rows of a job that are not outdated. `keeps_aside`: a copy of an earlier moment is being made."""
     if not job.finished:
         return job.finished
@@ -40,9 +40,9 @@ def to_flush(connection: sqlite3.Connection, job: FlushJob, *, keeps_aside: bool
     rows = []
     for row, ended in zip(job.finished, job.ended, strict=True):
         if ended.rewritten_at:
-            if _make_way(connection, row, ended.rewritten_at, keeps_aside=keeps_aside):
+            if _prepare_replacement(connection, row, ended.rewritten_at, retains_replaced=retains_replaced):
                 rows.append(row)
-        elif row.number > last or not _at(connection, row.number):
+        elif row.number > last or not _rewritten_at(connection, row.number):
             rows.append(row)
     if has_any:
         gone = "DELETE FROM rewritten WHERE number < (SELECT min(number) FROM executions) AND at < ?"
@@ -63,7 +63,7 @@ def before_copy(connection: sqlite3.Connection, rows: Sequence[_Row], times: Map
     """Take out the records that another node has later ones of."""
     for row in rows:
         if row.number in times:
-            _make_way(connection, row, times[row.number], keeps_aside=False)
+            _prepare_replacement(connection, row, times[row.number], retains_replaced=False)
 
 
 def page(connection: sqlite3.Connection, after: int, limit: int) -> list[tuple[int, str, float]]:
@@ -90,10 +90,10 @@ def records_after(
     return rows
 
 
-def as_of(moment: float) -> dict[str, str]:
+def as_of(copy_time: float) -> dict[str, str]:
     """By table, a condition for the rows that a copy of this moment takes: it has no keys for a later record."""
     later = (
-        f"EXISTS (SELECT 1 FROM rewritten WHERE rewritten.number = {{}}.number AND at > {float(moment)!r})"  # noqa: S608 - a number
+        f"EXISTS (SELECT 1 FROM rewritten WHERE rewritten.number = {{}}.number AND at > {float(copy_time)!r})"  # noqa: S608 - a number
     )
     retried = "NOT EXISTS (SELECT 1 FROM executions WHERE executions.number = replaced.number)"
     return {
@@ -102,17 +102,19 @@ def as_of(moment: float) -> dict[str, str]:
     }
 
 
-def _at(connection: sqlite3.Connection, number: int) -> float:
+def _rewritten_at(connection: sqlite3.Connection, number: int) -> float:
     found = connection.execute("SELECT at FROM rewritten WHERE number = ?", (number,)).fetchone()
     return found[0] if found else 0.0
 
 
-def _make_way(connection: sqlite3.Connection, row: _Row, at: float, *, keeps_aside: bool) -> bool:
+def _prepare_replacement(
+    connection: sqlite3.Connection, row: _Row, at: float, *, retains_replaced: bool
+) -> bool:
     """False: what is here is later."""
-    if _at(connection, row.number) > at:
+    if _rewritten_at(connection, row.number) > at:
         return False
     connection.execute("INSERT OR REPLACE INTO rewritten VALUES (?, ?, ?)", (row.number, row.id, at))
-    if keeps_aside:
+    if retains_replaced:
         connection.execute(
             "INSERT OR IGNORE INTO replaced SELECT * FROM executions WHERE number = ?", (row.number,)
         )

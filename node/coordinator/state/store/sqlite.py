@@ -81,7 +81,7 @@ def insert_rows(
     `statement` has `{}` for the values; `blob` is the column that may be big."""
     if not rows:
         return
-    marks = f"({', '.join('?' * len(rows[0]))})"
+    placeholders = f"({', '.join('?' * len(rows[0]))})"
     sizes = [] if blob is None else list(map(len, map(itemgetter(blob), rows)))
     at = 0
     while at < len(rows):
@@ -89,7 +89,7 @@ def insert_rows(
             if at + count <= len(rows) and sum(sizes[at : at + count]) <= _BYTES_AT_ONCE:
                 break
         values = [*chain.from_iterable(rows[at : at + count])]
-        connection.execute(statement.format(", ".join([marks] * count)), values)
+        connection.execute(statement.format(", ".join([placeholders] * count)), values)
         at += count
 
 

@@ -17,21 +17,21 @@ from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
 from node.coordinator.settings import Settings
-from node.coordinator.state.audit_chain import AuditRow
-from node.coordinator.state.effects import Finished, Recorded
-from node.coordinator.state.levels import RECORDING_LEVEL
-from node.coordinator.state.recordings import Moved, Part, parts_of
+from node.coordinator.state.audit.audit_chain import AuditRow
+from node.coordinator.state.effects import FeatureRecord, FinishedExecution
+from node.coordinator.state.executions.recordings import NumberedEvent, RecordingPart, parts_of
+from node.coordinator.state.feature_levels import RECORDING_LEVEL
 from node.coordinator.state.schema import CORE, Tables
 from node.coordinator.state.state import State
-from node.coordinator.state.store.audit import AuditGap, AuditRange, Place
+from node.coordinator.state.store.analytics_backlog import AnalyticsBacklog, IngestionProgress
+from node.coordinator.state.store.audit import AuditGap, AuditRange, ChainPosition
 from node.coordinator.state.store.flush import FlushJob
-from node.coordinator.state.store.history import Gap, HistoryPage, HistoryReader, HistoryStore
+from node.coordinator.state.store.history import HistoryGap, HistoryPage, HistoryReader, HistoryStore
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.recording_rows import RecordingsGap, RecordingsPage
-from node.coordinator.state.store.recordings import Bounds
+from node.coordinator.state.store.recordings import RecordingLimits
 from node.coordinator.state.store.retention import PLAN_REFRESH_S
-from node.coordinator.state.store.spared import Spared
-from node.coordinator.state.store.untaken import Backlog, Taken
+from node.coordinator.state.store.retention_exemptions import RetentionExemptions
 from node.coordinator.state.tables import encode
 from node.errors import Unavailable
 
@@ -88,29 +88,29 @@ class Stores:
             keep_count_max=settings.history_keep_max,
             audit_keep_s=float("inf") if settings.audit_archive else settings.audit_keep_s,
             audit_keep_max=settings.audit_rows_max,
-            recordings=Bounds(
+            recordings=RecordingLimits(
                 settings.recordings_execution_bytes_max,
                 settings.recordings_bytes_max,
                 settings.recordings_keep_s,
             ),
         )
         self._reader = HistoryReader(directory / "history.db")
-        self._ended: list[Finished] = []
+        self._ended: list[FinishedExecution] = []
         self._audited: list[AuditRow] = []  # not in history.db yet
-        self._recorded: list[Recorded] = []  # the same
-        self._moved: list[Moved] = []  # the same
-        self._by_id: dict[str, Finished] = {}  # waiting for history.db, or being written there
+        self._recorded: list[FeatureRecord] = []  # the same
+        self._recorded_events: list[NumberedEvent] = []  # the same
+        self._by_id: dict[str, FinishedExecution] = {}  # waiting for history.db, or being written there
         self._plans_known: dict[bytes, float] = {}  # plan -> when its use was last written
         self._live_index = 0
         self._accepted_at_flush = 0
         self._job: FlushJob | None = None
-        self._files = threading.Lock()
+        self._write_lock = threading.Lock()
         """Held by whoever writes: the writer's thread, or raft's that installs a snapshot."""
         self._is_copying_audit = False  # its gap closes in memory before that is committed
         self._flushed = asyncio.Event()  # replaced by each flush that ends
         self.problem: str | None = None
         """Why the last write failed; None when it succeeded."""
-        self.spared: Callable[[], Spared] = Spared
+        self.exemptions: Callable[[], RetentionExemptions] = RetentionExemptions
         """What retention leaves alone. Asked on the loop when a flush begins: to be set before the first one."""
         self.skipped: tuple[float, float] | None = None
         """(since, until) of the cluster time that snapshots have passed over since the start."""
@@ -131,7 +131,7 @@ class Stores:
                 history.mark_gap(self._live_index, since=0.0)
             self._recordings_after_snapshot(state)
             history.skip_to(self._live_index, accepted=state.accepted)
-        history.audit.look_for_gap(Place(state.audit.number, state.audit.hash))
+        history.audit.detect_gap(ChainPosition(state.audit.number, state.audit.hash))
         return state, self._live_index, term
 
     async def close(self) -> None:
@@ -145,7 +145,7 @@ class Stores:
 
     # ---- what has ended ---------------------------------------------------------------------------------------
 
-    def add_ended(self, finished: Iterable[Finished]) -> None:
+    def add_ended(self, finished: Iterable[FinishedExecution]) -> None:
         """Executions that have become terminal; readable from now on."""
         for ended in finished:
             self._ended.append(ended)
@@ -156,11 +156,11 @@ class Stores:
         """New records of the audit log; readable after the next flush."""
         self._audited.extend(rows)
 
-    def add_recorded(self, rows: Iterable[Recorded]) -> None:
+    def add_recorded(self, rows: Iterable[FeatureRecord]) -> None:
         """New lines that features keep; `recorded` has them at once."""
         self._recorded.extend(rows)
 
-    async def recorded(self, owner: str, *, below: int, limit: int) -> list[Recorded]:
+    async def recorded(self, owner: str, *, below: int, limit: int) -> list[FeatureRecord]:
         """The last lines of an owner, newest first, before the line `below`."""
         waiting = self._recorded if self._job is None else self._job.recorded + self._recorded
         fresh = {row.line: row for row in waiting if row.owner == owner and row.line < below}
@@ -168,21 +168,21 @@ class Stores:
         lines = {row.line: row for row in written} | fresh
         return [lines[line] for line in sorted(lines, reverse=True)][:limit]
 
-    def add_moves(self, moved: Iterable[Moved]) -> int:
+    def add_recorded_events(self, events: Iterable[NumberedEvent]) -> int:
         """New moves of recordings; `recording` has them at once. Returns how many no flush has taken yet."""
-        waiting = len(self._moved)
+        waiting = len(self._recorded_events)
         if waiting >= self._settings.moves_waiting_max or not self._settings.recordings_bytes_max:
             return waiting
-        self._moved += moved
-        return len(self._moved)
+        self._recorded_events += events
+        return len(self._recorded_events)
 
-    async def recording(self, number: int, *, moves: int = 0) -> list[Part]:
+    async def recording(self, number: int, *, moves: int = 0) -> list[RecordingPart]:
         """What is kept of the recording that `Execution.recording` names, written or not: from its first move on, in
         order, without overlap. Raises Unavailable when it has fewer than `moves`, and the copy may bring more."""
         if not number or not self._settings.recordings_bytes_max:
             return []
         gap, bytes_max = self.recordings_gap, self._settings.recordings_execution_bytes_max
-        fresh = self._unwritten_moves(number)
+        fresh = self._unwritten_events(number)
         parts = await self.read_history(lambda history: history.recording(number, parts_of(fresh), bytes_max))
         if gap is not None and number < gap.below and sum([part.count for part in parts]) < moves:
             raise Unavailable(
@@ -194,20 +194,22 @@ class Stores:
         """Whether `recording` has its first move; none is read."""
         if not number or not self._settings.recordings_bytes_max:
             return False
-        is_unwritten = any(each[1] == 0 for each in self._unwritten_moves(number))
+        is_unwritten = any(each[1] == 0 for each in self._unwritten_events(number))
         return await self.read_history(
             lambda history: history.has_recording(number, is_unwritten=is_unwritten)
         )
 
-    def _unwritten_moves(self, number: int) -> list[Moved]:
-        waiting = self._moved if self._job is None else self._job.moved + self._moved
+    def _unwritten_events(self, number: int) -> list[NumberedEvent]:
+        waiting = (
+            self._recorded_events if self._job is None else self._job.recorded_events + self._recorded_events
+        )
         return [each for each in waiting if each[0] == number]
 
-    def ended_in_memory(self, execution_id: str) -> Finished | None:
+    def ended_in_memory(self, execution_id: str) -> FinishedExecution | None:
         """One that history.db may not have yet."""
         return self._by_id.get(execution_id)
 
-    def all_ended_in_memory(self) -> Iterator[Finished]:
+    def all_ended_in_memory(self) -> Iterator[FinishedExecution]:
         """Newest last."""
         return iter(self._by_id.values())
 
@@ -217,28 +219,30 @@ class Stores:
 
     # ---- what analytics takes over ----------------------------------------------------------------------------
 
-    def note_untaken(self, *, is_new: bool) -> Path:
+    def track_analytics_backlog(self, *, is_new: bool) -> Path:
         """From now on; before the first flush. `is_new`: its tables have nothing. Returns where history.db is."""
-        self._exclusively(lambda: self._history.untaken.begin(self._history.applied_index, is_new=is_new))
+        self._exclusively(
+            lambda: self._history.analytics_backlog.begin(self._history.applied_index, is_new=is_new)
+        )
         return self._history.path
 
     @property
-    def untaken(self) -> Backlog:
+    def analytics_backlog(self) -> AnalyticsBacklog:
         """Of what is in history.db."""
-        return self._history.untaken.backlog
+        return self._history.analytics_backlog.backlog
 
-    async def release_taken(self, taken: Taken) -> None:
+    async def release_ingested(self, ingested: IngestionProgress) -> None:
         """Raises sqlite3.OperationalError."""
-        await self._write(lambda: self._exclusively(lambda: self._history.release_taken(taken)))
+        await self._write(lambda: self._exclusively(lambda: self._history.release_ingested(ingested)))
 
-    async def take_all_again(self) -> None:
+    async def reingest_all(self) -> None:
         """The tables have lost something: all of the history is to be looked at. Raises sqlite3.OperationalError."""
-        await self._write(lambda: self.note_untaken(is_new=True))
+        await self._write(lambda: self.track_analytics_backlog(is_new=True))
 
     # ---- the gap in history -----------------------------------------------------------------------------------
 
     @property
-    def gap(self) -> Gap | None:
+    def gap(self) -> HistoryGap | None:
         """What may be missing in history.db of ended executions; None: nothing."""
         return self._history.gap
 
@@ -253,7 +257,7 @@ class Stores:
         return self._history.recordings.gap
 
     @property
-    def is_whole(self) -> bool:
+    def is_complete(self) -> bool:
         """None of them is missing anything."""
         history = self._history
         has_gap = history.gap or history.audit.gap is not None or history.recordings.gap
@@ -264,11 +268,13 @@ class Stores:
         """history.db has everything that ended up to here, but for its gap."""
         return self._history.applied_index
 
-    async def copy_in(self, page: HistoryPage, gap: Gap, *, now: float) -> int:
+    async def copy_in(self, page: HistoryPage, gap: HistoryGap, *, now: float) -> int:
         """Write a page that was copied. Raises sqlite3.OperationalError when it cannot be written."""
-        spared = self.spared()
+        exemptions = self.exemptions()
         return await self._write(
-            lambda: self._exclusively(lambda: self._history.copy_in(page, gap, now=now, spared=spared))
+            lambda: self._exclusively(
+                lambda: self._history.copy_in(page, gap, now=now, exemptions=exemptions)
+            )
         )
 
     async def copy_recordings(self, page: RecordingsPage, gap: RecordingsGap) -> None:
@@ -286,12 +292,12 @@ class Stores:
         finally:
             self._is_copying_audit = False
 
-    async def release_audit(self, place: Place) -> bool:
+    async def release_audit(self, position: ChainPosition) -> bool:
         """The records up to here are in segments, and some of their rows go. False: more are left. None goes while a
         backup is made, which has no later segment than its moment. Raises sqlite3.OperationalError."""
         history = self._history
         return await self._write(
-            lambda: self._exclusively(lambda: bool(history.copies) or history.audit.release(place))
+            lambda: self._exclusively(lambda: bool(history.copies) or history.audit.release(position))
         )
 
     async def close_gap(self) -> None:
@@ -299,7 +305,7 @@ class Stores:
         await self._write(lambda: self._exclusively(self._history.close_gap))
 
     def _exclusively(self, work: Callable[[], T]) -> T:
-        with self._files:
+        with self._write_lock:
             return work()
 
     async def wait_flushed(self) -> None:
@@ -334,7 +340,7 @@ class Stores:
         ended, self._ended = self._ended, []
         audited, self._audited = self._audited, []
         recorded, self._recorded = self._recorded, []
-        moved, self._moved = self._moved, []
+        events, self._recorded_events = self._recorded_events, []
         self._job = FlushJob(
             state,
             index=index,
@@ -343,9 +349,9 @@ class Stores:
             accepted_before=self._accepted_at_flush,
             audited=audited,
             recorded=recorded,
-            moved=moved,
+            recorded_events=events,
             tables=self._tables,
-            spared=self.spared(),
+            exemptions=self.exemptions(),
         )
         self._accepted_at_flush = state.accepted
         for finished in ended:
@@ -396,7 +402,7 @@ class Stores:
         self._flushed = asyncio.Event()
 
     def _write_job(self, job: FlushJob) -> None:
-        with self._files:
+        with self._write_lock:
             if self._job is job and not job.is_written:  # it is, if who waited for that was cancelled
                 self._history.write(job)
                 self._live.write(job)
@@ -411,13 +417,13 @@ class Stores:
     def install(self, index: int, chunks: Iterable[bytes]) -> tuple[State, int]:
         """*(any thread; meanwhile nothing is applied and no flush begins)* Replace live.db by the snapshot of entry
         `index`; the state that it holds. A flush under way is given up; what had ended goes with the next one."""
-        with self._files:
+        with self._write_lock:
             since = self._live.now()
             self._history.mark_gap(index, since=since)
             state, installed = self._live.install(chunks)
-            going_on = self._recordings_after_snapshot(state)
+            live_recordings = self._recordings_after_snapshot(state)
             self._history.skip_to(installed, accepted=state.accepted)
-            self._history.audit.look_for_gap(Place(state.audit.number, state.audit.hash))
+            self._history.audit.detect_gap(ChainPosition(state.audit.number, state.audit.hash))
             self.skipped = (since if self.skipped is None else self.skipped[0], state.now)
             self._live_index = installed
             self._accepted_at_flush = state.accepted
@@ -426,29 +432,30 @@ class Stores:
                 self._ended = job.ended + self._ended
                 self._audited = job.audited + self._audited
                 self._recorded = job.recorded + self._recorded
-                self._moved = job.moved + self._moved
-            self._moved = [each for each in self._moved if each[0] in going_on]
+                self._recorded_events = job.recorded_events + self._recorded_events
+            self._recorded_events = [each for each in self._recorded_events if each[0] in live_recordings]
         return state, installed
 
     def _recordings_after_snapshot(self, state: State) -> set[int]:
         """Those of executions that are live in it, or whose end waits for a flush."""
-        going_on = {x.recording for x in state.executions.values()}
-        going_on.update(each.execution.recording for each in list(self._by_id.values()))
+        live_recordings = {x.recording for x in state.executions.values()}
+        live_recordings.update(each.execution.recording for each in list(self._by_id.values()))
         self._history.recordings_after_snapshot(
-            accepted=state.accepted, going_on=going_on if state.level >= RECORDING_LEVEL else None
+            accepted=state.accepted,
+            live_recordings=live_recordings if state.level >= RECORDING_LEVEL else None,
         )
-        return going_on
+        return live_recordings
 
     def stats(self) -> dict[str, Any]:
         """Gauges for the status page."""
-        recordings, gap = self._history.recordings.figures, self.recordings_gap
+        recordings, gap = self._history.recordings.stats, self.recordings_gap
         return {
             "durable_index": self.durable_index,
             "flushes": self.flushes,
             "rows_written": self.rows_written,
             "history_written": self.history_written,
             "history_waiting": len(self._by_id),
-            "history_complete": self.is_whole,
+            "history_complete": self.is_complete,
             "history_copy_below": self.gap.below if self.gap is not None else 0,
             "recordings_bytes": recordings.bytes,
             "recordings_cut_total": recordings.cut,

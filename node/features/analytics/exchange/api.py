@@ -13,26 +13,35 @@ from typing import Any, Final, TypeVar, get_args
 
 import msgspec
 
+from node.analytics_query import AnalyticsQuery, AnalyticsResult, TenantScope
 from node.api.openapi.schema import (
-    ADDITIONS,
-    CHANGES,
     COUNT,
+    CREATE_PROBLEMS,
     TEXT,
     TEXT_OR_NULL,
     TIME,
+    UPDATE_PROBLEMS,
     Json,
     object_of,
     query,
     ref,
 )
-from node.api.problems import ApiError, invalid_query
-from node.api.receiving import receive
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, StreamReply, as_json, header_lines
+from node.api.requests.uploads import receive_to_file
+from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json, header_lines
 from node.api.router import Route
-from node.api.server import Call, Query
-from node.api.tables import FRESH, PROBLEMS, freshness_object, whose, withheld_objects
-from node.coordinator.state.levels import ANALYTICS_LEVEL
+from node.api.server import Call, QueryParameters
+from node.api.shared.analytics import (
+    ANALYTICS_PROBLEMS,
+    FRESHNESS_PROPERTIES,
+    freshness_object,
+    tenant_scope_of,
+    withheld_objects,
+)
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission
+from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.errors import (
     NotFound,
     OutcomeUnknown,
@@ -42,29 +51,30 @@ from node.errors import (
     ThaiyyalError,
     TooLarge,
 )
-from node.features.analytics.asking import PERIOD, period_of, tables_of
-from node.features.analytics.background import Analytics
+from node.features.analytics.api_helpers import PERIOD_PARAMETERS, parse_period, tables_of
+from node.features.analytics.background import AnalyticsService
 from node.features.analytics.exchange import limits
-from node.features.analytics.exchange.cases import NOTES
-from node.features.analytics.exchange.inquiries import (
-    UPLOAD,
-    Export,
-    Exported,
+from node.features.analytics.exchange.analytics_queries import (
+    UPLOAD_FILE,
+    ExportExecutions,
+    ExportSummary,
     Format,
-    GiveFile,
+    GetPartFile,
     ListParts,
     ReadXes,
 )
-from node.features.analytics.exchange.logs import is_majority
-from node.features.analytics.exchange.questions import DeleteImportedLog, ListImportedLogs, PutImportedLog
-from node.features.analytics.exchange.state import Converted, ImportedLog
-from node.features.analytics.process.children import work_folder
+from node.features.analytics.exchange.case_converter import NOTES
+from node.features.analytics.exchange.log_replicator import is_majority
+from node.features.analytics.exchange.queries import (
+    DeleteImportedLogMutation,
+    ListImportedLogs,
+    PutImportedLogMutation,
+)
+from node.features.analytics.exchange.state import ConvertedLog, ImportedLog
+from node.features.analytics.process.supervisor import work_folder
 from node.features.analytics.schema import LOG_PREFIX, TABLES
 from node.features.analytics.store.parts import day_text
-from node.inquiry import Answered, Inquiry, Whose
-from node.rights.judge import Thing
-from node.rights.permissions import Permission
-from thaiyyal.analytics_files import EXPORT_HEADER
+from thaiyyal.api.analytics.files import EXPORT_HEADER
 
 __all__ = ["delete_log", "export", "get_file", "get_files", "get_logs", "put_log"]
 
@@ -77,7 +87,7 @@ _TYPES: Final = {
     "xes": ("application/xml", "xes"),
     "ocel": ("application/json", "ocel.json"),
 }
-_ONLY_OF: Final = {"table": ("parquet", "csv"), "tags": ("ocel",), "starts": ("xes",)}
+_FORMATS_BY_PARAMETER: Final = {"table": ("parquet", "csv"), "tags": ("ocel",), "starts": ("xes",)}
 _TABLES: Final = [table.name for table in TABLES]
 _FLAG: Final[Json] = {"type": "boolean"}
 _ALL_TENANTS: Final = query("all_tenants", _FLAG, "Of all tenants; it needs a role that holds for all.")
@@ -87,21 +97,21 @@ _WITHHELD_IN_HEADER_MAX: Final = 3
 _GAPS_IN_HEADER_MAX: Final = 8  # proxies take 4 KiB of headers
 
 
-class _Transfers:
+class _TransferLimiter:
     """What is under way at this node, by tenant."""
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
 
     @contextlib.contextmanager
-    def one(self, tenant: str) -> Iterator[None]:
+    def acquire(self, tenant: str) -> Iterator[None]:
         """Raises Overloaded."""
-        for count, most, limit in (
+        for count, count_max, limit in (
             (self._counts[tenant], limits.transfers_of_tenant_max, "transfers_of_tenant_max"),
             (self._counts.total(), limits.transfers_max, "transfers_max"),
         ):
-            if count >= most:
-                text = f"{most} exports, copies and imports are under way at this node (limit: {limit})"
+            if count >= count_max:
+                text = f"{count_max} exports, copies and imports are under way at this node (limit: {limit})"
                 raise Overloaded(text, limit=limit, retry_after_s=5.0)
         self._counts[tenant] += 1
         try:
@@ -112,19 +122,19 @@ class _Transfers:
 
 async def _stream(
     call: Call,
-    inquiry: Inquiry[A],
-    rows: Whose,
+    analytics_query: AnalyticsQuery[A],
+    rows: TenantScope,
     kind: str,
-    headers: Callable[[Answered[A]], bytes],
+    headers: Callable[[AnalyticsResult[A]], bytes],
     at: str = "",
 ) -> AnyReply:
     """The file that an inquiry leaves. What goes wrong before it is whole is told by a status."""
 
     async def pieces() -> AsyncGenerator[bytes, None]:
-        with call.server.own(_Transfers).one(call.caller.tenant):
-            answered, chunks = await tables_of(call).ask_for_file(inquiry, rows, at=at)
+        with call.server.singleton(_TransferLimiter).acquire(call.caller.tenant):
+            response, chunks = await tables_of(call).run_query_with_file(analytics_query, rows, at=at)
             async with contextlib.aclosing(chunks):
-                yield headers(answered)
+                yield headers(response)
                 try:
                     async for chunk in chunks:
                         yield chunk
@@ -152,58 +162,61 @@ async def _stream(
         query("table", {"enum": _TABLES}, "Of `parquet` and `csv`; without it `executions`."),
         query("tags", TEXT, "Of `ocel`: the tags whose values are objects, with commas between them."),
         query("starts", _FLAG, "Of `xes`: the start of an attempt is an event of its own."),
-        *PERIOD,
+        *PERIOD_PARAMETERS,
     ),
-    problems=PROBLEMS,
+    problems=ANALYTICS_PROBLEMS,
     content=", ".join(kind.partition(";")[0] for kind, _ in _TYPES.values()),
-    thing="Some",
-    is_told=True,
+    resource="Some",
+    is_audited=True,
 )
 async def export(call: Call) -> AnyReply:
     """Executions that have ended, as a file: Parquet, CSV, XES or OCEL 2.0.
 
     The header X-Thaiyyal-Export has its `counts`, `bytes`, `complete_until`, `gaps`, `withheld` and `node`, as JSON.
     """
-    inquiry = _export_of(call.query())
-    kind, ending = _TYPES[inquiry.format]
-    words = [inquiry.workflow or "all", *([inquiry.table] if inquiry.format in _ONLY_OF["table"] else [])]
+    analytics_query = _parse_export(call.query())
+    kind, extension = _TYPES[analytics_query.format]
+    words = [
+        analytics_query.workflow or "all",
+        *([analytics_query.table] if analytics_query.format in _FORMATS_BY_PARAMETER["table"] else []),
+    ]
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", "-".join(words))[:150]
 
-    def headers(answered: Answered[Exported]) -> bytes:
-        about = {"counts": answered.value.counts, "bytes": answered.value.bytes}
-        fresh = freshness_object(answered.freshness)
-        fresh["withheld"] = withheld_objects(answered.freshness.withheld[:_WITHHELD_IN_HEADER_MAX])
+    def headers(response: AnalyticsResult[ExportSummary]) -> bytes:
+        about = {"counts": response.value.counts, "bytes": response.value.bytes}
+        fresh = freshness_object(response.freshness)
+        fresh["withheld"] = withheld_objects(response.freshness.withheld[:_WITHHELD_IN_HEADER_MAX])
         if rest := fresh["gaps"][_GAPS_IN_HEADER_MAX - 1 :]:
             fresh["gaps"][_GAPS_IN_HEADER_MAX - 1 :] = [
                 {**rest[0], "until": max(gap["until"] for gap in rest)}
             ]
         return header_lines(
             {
-                "Content-Disposition": f'attachment; filename="{name}.{ending}"',
+                "Content-Disposition": f'attachment; filename="{name}.{extension}"',
                 "Content-Security-Policy": "sandbox",
                 EXPORT_HEADER: json.dumps(about | fresh),
             }
         )
 
-    return await _stream(call, inquiry, whose(call), kind, headers)
+    return await _stream(call, analytics_query, tenant_scope_of(call), kind, headers)
 
 
-def _export_of(values: Query) -> Export:
+def _parse_export(values: QueryParameters) -> ExportExecutions:
     form = _one_of(values, "format", get_args(Format))
-    for name, forms in _ONLY_OF.items():
+    for name, forms in _FORMATS_BY_PARAMETER.items():
         if name in values and form not in forms:
             raise invalid_query(name, f"is for the format {' or '.join(forms)}, not for {form}")
     tags = tuple(dict.fromkeys(filter(None, map(str.strip, values.get("tags", "").split(",")))))
     if len(tags) > limits.export_tags_max:
         raise invalid_query("tags", f"names more than {limits.export_tags_max} (limit: export_tags_max)")
     workflow = values.get("workflow") or None
-    since, until = period_of(values, workflow=workflow or "")
-    return Export(
+    since, until = parse_period(values, workflow=workflow or "")
+    return ExportExecutions(
         form, workflow, since, until, _one_of(values, "table", _TABLES), tags, values.flag("starts")
     )
 
 
-def _one_of(values: Query, name: str, known: Sequence[str]) -> Any:
+def _one_of(values: QueryParameters, name: str, known: Sequence[str]) -> Any:
     value = values.get(name, known[0])
     if value not in known:
         raise invalid_query(name, f"must be one of {', '.join(known)}, got {value[:50]!r}")
@@ -220,8 +233,8 @@ def _one_of(values: Query, name: str, known: Sequence[str]) -> Any:
     {200: "AnalyticsLog"},
     any_body=True,
     parameters=(query("replace", _FLAG, "In the place of another log of this name."),),
-    problems=ADDITIONS,
-    thing="Some",
+    problems=CREATE_PROBLEMS,
+    resource="Some",
     row="analytics_logs name",
 )
 async def put_log(call: Call) -> AnyReply:
@@ -231,14 +244,18 @@ async def put_log(call: Call) -> AnyReply:
     """
     replaces, name, tables = call.query().flag("replace"), _log_name(call), tables_of(call)
     call.check_level(ANALYTICS_LEVEL, "imported logs")
-    await call.check(Permission.WRITE, Thing("Workflow", LOG_PREFIX + name))
-    with call.server.own(_Transfers).one(call.caller.tenant):
+    await call.check(Permission.WRITE, PolicyResource("Workflow", LOG_PREFIX + name))
+    with call.server.singleton(_TransferLimiter).acquire(call.caller.tenant):
         async with work_folder(tables.folder) as work:
-            await _receive(call, tables.folder / work / UPLOAD)
-            async with tables.work_on(ReadXes(work.name, call.caller.tenant, name), whose(call)) as given:
-                converted = msgspec.msgpack.decode(given.value, type=Converted)
-                with call.node.part(Analytics).logs.offering(converted.part, given.work):
-                    log = await _kept(call, PutImportedLog(name, converted, tables.node.node_id, replaces))
+            await _receive(call, tables.folder / work / UPLOAD_FILE)
+            async with tables.run_without_tables(
+                ReadXes(work.name, call.caller.tenant, name), tenant_scope_of(call)
+            ) as result:
+                converted = msgspec.msgpack.decode(result.value, type=ConvertedLog)
+                with call.node.service(AnalyticsService).logs.offering(converted.part, result.work):
+                    log = await _register_and_replicate(
+                        call, PutImportedLogMutation(name, converted, tables.node.node_id, replaces)
+                    )
     return Reply(as_json(_log_object(name, log)))
 
 
@@ -256,20 +273,22 @@ async def _receive(call: Call, path: Path) -> None:
         raise ApiError("unsupported_media_type", "the body is a form", what_to_do=what_to_do)
     text = f"the log has more than {limits.upload_bytes_max} bytes (limit: upload_bytes_max); pack it by gzip"
     try:
-        await receive(call, path, limits.upload_bytes_max, TooLarge(text))
+        await receive_to_file(call, path, limits.upload_bytes_max, TooLarge(text))
     except ConnectionError:
         raise
     except OSError as error:
         raise StorageFull(f"the log cannot be written to disk: {error.strerror}; free some space") from error
 
 
-async def _kept(call: Call, put: PutImportedLog) -> ImportedLog:
+async def _register_and_replicate(call: Call, put: PutImportedLogMutation) -> ImportedLog:
     """Raises Conflict, and OutcomeUnknown where fewer than a majority of the voters say that they have it."""
-    log = await call.ask(put)
-    reasons = await call.node.part(Analytics).logs.have_followed(log.id)
+    log = await call.call_leader(put)
+    reasons = await call.node.service(AnalyticsService).logs.sync_voters(log.id)
     if not is_majority(reasons):
-        said = "; ".join(f"{voter}: {reason}" for voter, reason in reasons.items() if reason)
-        raise OutcomeUnknown(f"the log is listed, but too few voters have its rows ({said}); import it again")
+        details = "; ".join(f"{voter}: {reason}" for voter, reason in reasons.items() if reason)
+        raise OutcomeUnknown(
+            f"the log is listed, but too few voters have its rows ({details}); import it again"
+        )
     return log
 
 
@@ -279,13 +298,13 @@ async def _kept(call: Call, put: PutImportedLog) -> ImportedLog:
     Permission.READ,
     {200: "AnalyticsLogs"},
     problems=(400, 503),
-    thing="Some",
+    resource="Some",
 )
 async def get_logs(call: Call) -> AnyReply:
     """The event logs that were imported, by name."""
     call.query()
     call.check_level(ANALYTICS_LEVEL, "imported logs")
-    logs = await call.ask(ListImportedLogs(call.caller.tenant))
+    logs = await call.call_leader(ListImportedLogs(call.caller.tenant))
     return Reply(as_json({"logs": [_log_object(name, log) for name, log in logs]}))
 
 
@@ -294,15 +313,15 @@ async def get_logs(call: Call) -> AnyReply:
     "deleteAnalyticsLog",
     Permission.WRITE,
     {204: None},
-    problems=CHANGES,
-    thing="Some",
+    problems=UPDATE_PROBLEMS,
+    resource="Some",
     row="analytics_logs name",
 )
 async def delete_log(call: Call) -> AnyReply:
     """Delete an imported log, with its rows. A voter that is away drops them when it is back."""
     call.query()
-    id = await call.ask(DeleteImportedLog(call.caller.tenant, _log_name(call)))
-    await call.node.part(Analytics).logs.have_followed(id)
+    id = await call.call_leader(DeleteImportedLogMutation(call.caller.tenant, _log_name(call)))
+    await call.node.service(AnalyticsService).logs.sync_voters(id)
     return Reply(b"", status=204, content_type="")
 
 
@@ -333,15 +352,15 @@ def _log_object(name: str, log: ImportedLog) -> dict[str, Any]:
     Permission.READ,
     {200: "AnalyticsFiles"},
     parameters=(query("node", TEXT, "The voter whose files are wanted; without it any."), _ALL_TENANTS),
-    problems=(*PROBLEMS, 404),
-    thing="Some",
-    is_told=True,
+    problems=(*ANALYTICS_PROBLEMS, 404),
+    resource="Some",
+    is_audited=True,
 )
 async def get_files(call: Call) -> AnyReply:
     """The Parquet files that are valid on one voter now; for a caller who may read all workflows."""
     values, tables = call.query(), tables_of(call)
-    rows = whose(call, all_tenants=values.flag("all_tenants"))
-    found = await tables.ask(ListParts(), rows, at=await _voter(call, values))
+    rows = tenant_scope_of(call, all_tenants=values.flag("all_tenants"))
+    found = await tables.run_query(ListParts(), rows, at=await _voter(call, values))
     files = [
         {
             "name": part.file_name(file.table),
@@ -369,15 +388,15 @@ async def get_files(call: Call) -> AnyReply:
         {**query("day", TEXT, "As it was listed."), "required": True},
         _ALL_TENANTS,
     ),
-    problems=(*PROBLEMS, 404),
+    problems=(*ANALYTICS_PROBLEMS, 404),
     content=_PARQUET,
-    thing="Some",
-    is_told=True,
+    resource="Some",
+    is_audited=True,
 )
 async def get_file(call: Call) -> AnyReply:
     """One of these files, as long as it is valid."""
     values, name = call.query(), call.parameters["name"]
-    rows = whose(call, all_tenants=values.flag("all_tenants"))
+    rows = tenant_scope_of(call, all_tenants=values.flag("all_tenants"))
     if not values.get("node"):
         raise invalid_query("node", "is needed: each voter has files of its own")
     try:
@@ -388,10 +407,10 @@ async def get_file(call: Call) -> AnyReply:
         raise NotFound(f"there is no file {name[:100]!r}; `GET /v1/analytics/files` lists them")
     lines = header_lines({"Content-Disposition": f'attachment; filename="{name}"'})
     voter = await _voter(call, values)
-    return await _stream(call, GiveFile(found[1], found[2], day), rows, _PARQUET, lambda _: lines, voter)
+    return await _stream(call, GetPartFile(found[1], found[2], day), rows, _PARQUET, lambda _: lines, voter)
 
 
-async def _voter(call: Call, values: Query) -> str:
+async def _voter(call: Call, values: QueryParameters) -> str:
     voter = values.get("node", "")
     if voter and voter not in await tables_of(call).voters():
         raise NotFound(f"{voter[:100]!r} is no voter; `thaiyyal-node members` shows them")
@@ -419,6 +438,11 @@ SCHEMAS: Final[dict[str, Json]] = {
     "AnalyticsLog": _LOG,
     "AnalyticsLogs": object_of({"logs": {"type": "array", "items": ref("AnalyticsLog")}}),
     "AnalyticsFiles": object_of(
-        {"cluster_id": TEXT, "tenant": TEXT_OR_NULL, "files": {"type": "array", "items": _FILE}, **FRESH}
+        {
+            "cluster_id": TEXT,
+            "tenant": TEXT_OR_NULL,
+            "files": {"type": "array", "items": _FILE},
+            **FRESHNESS_PROPERTIES,
+        }
     ),
 }

@@ -6,21 +6,21 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.levels import ANALYTICS_LEVEL
-from node.coordinator.state.moment import Moment
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 from node.features.analytics.exchange import limits
-from node.features.analytics.store.parts import Part
+from node.features.analytics.store.parts import TablePart
 
 __all__ = ["IMPORTED_LOGS", "DeleteImportedLog", "PutImportedLog"]
 
 
-class Converted(Struct, array_like=True, frozen=True):
+class ConvertedLog(Struct, array_like=True, frozen=True):
     """What a file has given. `part.log` is the log's id. `digest`: of its text. `notes`: counts, by cases.NOTES."""
 
-    part: Part
+    part: TablePart
     events: int
     digest: str
     notes: dict[str, int]
@@ -29,7 +29,7 @@ class Converted(Struct, array_like=True, frozen=True):
 class ImportedLog(Struct, array_like=True, frozen=True):
     """It belongs to a tenant. `node` has read the file, and offers the part until the voters have it."""
 
-    converted: Converted
+    converted: ConvertedLog
     node: str
     by: str
     at: float
@@ -65,38 +65,38 @@ class PutImportedLog(Command, frozen=True, tag=370):
     feature_level = ANALYTICS_LEVEL
     tenant: str
     name: str
-    converted: Converted
+    converted: ConvertedLog
     node: str
     by: str
     replaces: bool
     bytes_max: int
 
-    def apply(self, at: Moment) -> ImportedLog:
-        logs, key = IMPORTED_LOGS.of(at.state), (self.tenant, self.name)
+    def apply(self, context: ApplyContext) -> ImportedLog:
+        logs, key = IMPORTED_LOGS.of(context.state), (self.tenant, self.name)
         known = logs.get(key)
         if known is not None and not self.replaces and known.converted.digest != self.converted.digest:
             text = f"there is another log with the name {self.name}"
             raise Refusal("conflict", f"{text}; give this one another, or say --replace (`replace=1`)")
-        self._check_room([log.converted.part for other, log in logs.items() if other != key])
-        log = logs[key] = ImportedLog(self.converted, self.node, self.by, at.now)
+        self._check_quota([log.converted.part for other, log in logs.items() if other != key])
+        log = logs[key] = ImportedLog(self.converted, self.node, self.by, context.now)
         return log
 
-    def _check_room(self, others: list[Part]) -> None:
+    def _check_quota(self, others: list[TablePart]) -> None:
         own, size = [part.bytes for part in others if part.tenant == self.tenant], self.converted.part.bytes
         if len(own) >= limits.logs_of_tenant_max:
-            raise _full(f"this tenant has {len(own)} imported logs", "logs_of_tenant_max")
+            raise _quota_error(f"this tenant has {len(own)} imported logs", "logs_of_tenant_max")
         if sum(own) + size > limits.log_bytes_of_tenant_max:
             text = f"the logs of this tenant would take more than {limits.log_bytes_of_tenant_max} bytes"
-            raise _full(text, "log_bytes_of_tenant_max")
+            raise _quota_error(text, "log_bytes_of_tenant_max")
         if sum(part.bytes for part in others) + size > self.bytes_max:
             text = f"the logs of all tenants would take more than {self.bytes_max} bytes"
-            raise _full(text, f"1/{limits.LOGS_SHARE} of analytics_bytes_max")
+            raise _quota_error(text, f"1/{limits.LOGS_SHARE} of analytics_bytes_max")
 
-    def told(self) -> Told:
-        return Told("putAnalyticsLog", self.name)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putAnalyticsLog", self.name)
 
 
-def _full(text: str, limit: str) -> Refusal:
+def _quota_error(text: str, limit: str) -> Refusal:
     """No `overloaded`: a client would send the file again."""
     return Refusal("conflict", f"{text} (limit: {limit}); delete one: `thaiyyal-node analytics logs list`")
 
@@ -108,8 +108,8 @@ class DeleteImportedLog(Command, frozen=True, tag=371):
     tenant: str
     name: str
 
-    def apply(self, at: Moment) -> ImportedLog:
-        logs = IMPORTED_LOGS.of(at.state)
+    def apply(self, context: ApplyContext) -> ImportedLog:
+        logs = IMPORTED_LOGS.of(context.state)
         known = logs.get((self.tenant, self.name))
         if known is None:
             text = f"there is no imported log {self.name}; `thaiyyal-node analytics logs list` has them"
@@ -117,5 +117,5 @@ class DeleteImportedLog(Command, frozen=True, tag=371):
         del logs[self.tenant, self.name]
         return known
 
-    def told(self) -> Told:
-        return Told("deleteAnalyticsLog", self.name)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteAnalyticsLog", self.name)

@@ -12,21 +12,21 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from msgspec import Struct
 
 from node.errors import TooLarge
-from node.features.analytics.insights import unusual
-from node.features.analytics.insights.scope import HAS_FAILED, TOOK, within
-from node.features.analytics.insights.unusual import (
+from node.features.analytics.insights import outlier_detection
+from node.features.analytics.insights.outlier_detection import (
+    BASELINE_WEEKS,
     HOUR_S,
     WEEK_HOURS,
-    WEEKS,
-    Finding,
-    Hour,
-    Measure,
-    Release,
+    AnomalyMeasure,
+    HourlyStepStats,
+    OutlierHour,
+    SuspectedRelease,
 )
-from node.features.analytics.schema import DAY_S, RUN, TRIAL
+from node.features.analytics.insights.scope import ATTEMPT_DURATION, HAS_FAILED, period_condition
+from node.features.analytics.schema import DAY_S, RUN, TEST_RUN
 
 if TYPE_CHECKING:
-    from node.features.analytics.process.tables import Tables
+    from node.features.analytics.process.tables import AnalyticsViews
 
 period_s_max: Final = 31.0 * DAY_S
 anomalies_max: Final = 500
@@ -35,7 +35,7 @@ hours_max: Final = 150_000
 slowest_max: Final = 5
 
 _HOUR: Final = f"floor(epoch(ended_at) / {HOUR_S})::BIGINT"
-_Step = tuple[str, str]
+_StepKey = tuple[str, str]
 """(workflow, step)."""
 
 
@@ -45,15 +45,15 @@ class Anomaly(Struct, frozen=True):
 
     workflow: str
     step: str
-    measure: Measure
+    measure: AnomalyMeasure
     since: float
     until: float
-    worst: Finding
+    worst: OutlierHour
     slowest: list[tuple[str, float]]
-    release: Release | None
+    release: SuspectedRelease | None
 
 
-class Anomalies(Struct, frozen=True):
+class AnomalyReport(Struct, frozen=True):
     """The newest of `found`. The hours are of steps: those that were judged, and those with enough attempts but too
     few weeks before them."""
 
@@ -63,57 +63,72 @@ class Anomalies(Struct, frozen=True):
     hours_without_past: int
 
 
-class Among(NamedTuple):
+class AnomalyScope(NamedTuple):
     """Whose attempts are read. Without a workflow those of all, but not of imported logs."""
 
     workflow: str | None
     version: int | None = None
 
-    def attempts(self, hours: range) -> str:
+    def from_clause(self, hours: range) -> str:
         """What stands behind FROM; the workflow is `$1`."""
-        whose = f"$1::VARCHAR IS NULL AND kind = '{RUN}'" if self.workflow is None else "workflow = $1"
+        workflow_filter = (
+            f"$1::VARCHAR IS NULL AND kind = '{RUN}'" if self.workflow is None else "workflow = $1"
+        )
         version = "" if self.version is None else f" AND version = {self.version:d}"
-        period = within("ended_at", hours.start * HOUR_S, hours.stop * HOUR_S)
-        return f"steps WHERE {whose} AND kind <> '{TRIAL}' AND status <> 'stopped' AND {period}{version}"
+        period = period_condition("ended_at", hours.start * HOUR_S, hours.stop * HOUR_S)
+        return f"steps WHERE {workflow_filter} AND kind <> '{TEST_RUN}' AND status <> 'stopped' AND {period}{version}"
 
 
-class _Spell(NamedTuple):
-    step: _Step
-    measure: Measure
+class _Episode(NamedTuple):
+    step: _StepKey
+    measure: AnomalyMeasure
     hours: range
-    worst: Finding
+    worst: OutlierHour
 
 
-def hours_of(since: float, until: float) -> range:
+def hours_in_period(since: float, until: float) -> range:
     """Those that a period touches."""
     return range(math.floor(since / HOUR_S), math.ceil(until / HOUR_S))
 
 
-def anomalies(tables: Tables, among: Among, hours: range, limit: int) -> Anomalies:
+def find_anomalies(tables: AnalyticsViews, scope: AnomalyScope, hours: range, limit: int) -> AnomalyReport:
     """The weeks before are of all versions."""
-    judged = _hours(tables, among, _by_weeks([hours]))
+    evaluated = _load_hourly_stats(tables, scope, _split_into_weeks([hours]))
     earlier = [
-        range(hours.start - week * WEEK_HOURS, hours.stop - week * WEEK_HOURS) for week in range(WEEKS, 0, -1)
+        range(hours.start - week * WEEK_HOURS, hours.stop - week * WEEK_HOURS)
+        for week in range(BASELINE_WEEKS, 0, -1)
     ]
-    past = _hours(tables, Among(among.workflow), _by_weeks(earlier)) if judged else {}
-    spells: list[_Spell] = []
+    past = (
+        _load_hourly_stats(tables, AnomalyScope(scope.workflow), _split_into_weeks(earlier))
+        if evaluated
+        else {}
+    )
+    episodes: list[_Episode] = []
     with_past = 0
-    for step, own in judged.items():
-        weeks = {at: before for at in sorted(own) if (before := unusual.weeks_before(at, past.get(step, {})))}
-        swing = unusual.weekly_swing(past.get(step, {}))
-        spells += _spells(step, "time", (unusual.slow(at, own[at], weeks[at], swing) for at in weeks))
-        spells += _spells(step, "failures", (unusual.failing(at, own[at], weeks[at]) for at in weeks))
+    for step, own in evaluated.items():
+        weeks = {
+            at: before
+            for at in sorted(own)
+            if (before := outlier_detection.weeks_before(at, past.get(step, {})))
+        }
+        swing = outlier_detection.weekly_variation(past.get(step, {}))
+        episodes += _episodes(
+            step, "time", (outlier_detection.detect_slowdown(at, own[at], weeks[at], swing) for at in weeks)
+        )
+        episodes += _episodes(
+            step, "failures", (outlier_detection.detect_failure_spike(at, own[at], weeks[at]) for at in weeks)
+        )
         with_past += len(weeks)
-    spells.sort(key=lambda spell: (-spell.hours.stop, spell.step, spell.measure))
-    return Anomalies(
-        _explained(tables, among, spells[: min(limit, anomalies_max)]) if spells else [],
-        len(spells),
+    episodes.sort(key=lambda episode: (-episode.hours.stop, episode.step, episode.measure))
+    return AnomalyReport(
+        _build_anomalies(tables, scope, episodes[: min(limit, anomalies_max)]) if episodes else [],
+        len(episodes),
         with_past,
-        sum(map(len, judged.values())) - with_past,
+        sum(map(len, evaluated.values())) - with_past,
     )
 
 
-def _by_weeks(spans: Sequence[range]) -> Iterator[range]:
+def _split_into_weeks(spans: Sequence[range]) -> Iterator[range]:
     """Each hour of these once, a week at most at a time: quantiles need all their values in memory."""
     done = spans[0].start
     for span in spans:
@@ -122,89 +137,97 @@ def _by_weeks(spans: Sequence[range]) -> Iterator[range]:
         done = span.stop
 
 
-def _hours(tables: Tables, among: Among, spans: Iterable[range]) -> dict[_Step, dict[int, Hour]]:
-    found: dict[_Step, dict[int, Hour]] = defaultdict(dict)
-    room = hours_max
+def _load_hourly_stats(
+    tables: AnalyticsViews, scope: AnomalyScope, spans: Iterable[range]
+) -> dict[_StepKey, dict[int, HourlyStepStats]]:
+    found: dict[_StepKey, dict[int, HourlyStepStats]] = defaultdict(dict)
+    remaining = hours_max
     for span in spans:
         rows = tables.rows(
-            f"""SELECT workflow, step, {_HOUR}, count(*), quantile_cont({TOOK}, {list(unusual.QUANTILES)}),
+            f"""SELECT workflow, step, {_HOUR}, count(*), quantile_cont({ATTEMPT_DURATION}, {list(outlier_detection.QUANTILES)}),
               count_if(attempt = 1), count_if(attempt = 1 AND {HAS_FAILED})
-            FROM {among.attempts(span)} GROUP BY ALL HAVING count(*) >= {unusual.attempts_min} LIMIT {room + 1}""",
-            among.workflow,
+            FROM {scope.from_clause(span)} GROUP BY ALL HAVING count(*) >= {outlier_detection.attempts_min} LIMIT {remaining + 1}""",
+            scope.workflow,
         )
-        room -= len(rows)
-        if room < 0:
+        remaining -= len(rows)
+        if remaining < 0:
             text = f"there are more than {hours_max:,} hours of steps to look at (limit: hours_max)"
             raise TooLarge(f"{text}; name a workflow, or a shorter period")
         for workflow, step, at, *hour in rows:
-            found[workflow, step][at] = Hour(*hour)
+            found[workflow, step][at] = HourlyStepStats(*hour)
     return found
 
 
-def _spells(step: _Step, measure: Measure, findings: Iterable[Finding | None]) -> list[_Spell]:
+def _episodes(
+    step: _StepKey, measure: AnomalyMeasure, findings: Iterable[OutlierHour | None]
+) -> list[_Episode]:
     return [
-        _Spell(
+        _Episode(
             step,
             measure,
-            range(spell[0].hour, spell[-1].hour + 1),
-            max(spell, key=lambda f: f.value - f.usual),
+            range(episode[0].hour, episode[-1].hour + 1),
+            max(episode, key=lambda f: f.value - f.usual),
         )
-        for spell in unusual.spells([each for each in findings if each is not None])
+        for episode in outlier_detection.group_consecutive([each for each in findings if each is not None])
     ]
 
 
-def _explained(tables: Tables, among: Among, spells: Sequence[_Spell]) -> list[Anomaly]:
-    hours = range(min(spell.hours.start for spell in spells), max(spell.hours.stop for spell in spells))
-    slowest = _slowest(tables, among, hours, spells)
-    versions = _versions(tables, among, hours, sorted({spell.step[0] for spell in spells}))
+def _build_anomalies(
+    tables: AnalyticsViews, scope: AnomalyScope, episodes: Sequence[_Episode]
+) -> list[Anomaly]:
+    hours = range(
+        min(episode.hours.start for episode in episodes), max(episode.hours.stop for episode in episodes)
+    )
+    slowest = _slowest(tables, scope, hours, episodes)
+    versions = _versions(tables, scope, hours, sorted({episode.step[0] for episode in episodes}))
     return [
         Anomaly(
-            *spell.step,
-            spell.measure,
-            spell.hours.start * HOUR_S,
-            spell.hours.stop * HOUR_S,
-            spell.worst,
-            slowest[place],
-            unusual.release_before(spell.hours.start, versions[spell.step[0]]),
+            *episode.step,
+            episode.measure,
+            episode.hours.start * HOUR_S,
+            episode.hours.stop * HOUR_S,
+            episode.worst,
+            slowest[index],
+            outlier_detection.release_before(episode.hours.start, versions[episode.step[0]]),
         )
-        for place, spell in enumerate(spells)
+        for index, episode in enumerate(episodes)
     ]
 
 
 def _slowest(
-    tables: Tables, among: Among, hours: range, spells: Sequence[_Spell]
+    tables: AnalyticsViews, scope: AnomalyScope, hours: range, episodes: Sequence[_Episode]
 ) -> dict[int, list[tuple[str, float]]]:
     """By the place of the spell."""
     rows = tables.rows(
         f"""SELECT place, execution_id, max(took_s) AS longest_s
-        FROM (SELECT workflow, step, {_HOUR} AS hour, execution_id, {TOOK} AS took_s, {HAS_FAILED} AS has_failed
-              FROM {among.attempts(hours)})
-        JOIN (SELECT unnest(range({len(spells)})) AS place, unnest($2::VARCHAR[]) AS workflow,
+        FROM (SELECT workflow, step, {_HOUR} AS hour, execution_id, {ATTEMPT_DURATION} AS took_s, {HAS_FAILED} AS has_failed
+              FROM {scope.from_clause(hours)})
+        JOIN (SELECT unnest(range({len(episodes)})) AS place, unnest($2::VARCHAR[]) AS workflow,
                 unnest($3::VARCHAR[]) AS step, unnest($4::BIGINT[]) AS hour, unnest($5::BOOLEAN[]) AS is_of_time)
         USING (workflow, step, hour) WHERE is_of_time OR has_failed GROUP BY place, execution_id
         QUALIFY row_number() OVER (PARTITION BY place ORDER BY longest_s DESC, execution_id) <= {slowest_max}
         ORDER BY place, longest_s DESC, execution_id""",
-        among.workflow,
-        [spell.step[0] for spell in spells],
-        [spell.step[1] for spell in spells],
-        [spell.worst.hour for spell in spells],
-        [spell.measure == "time" for spell in spells],
+        scope.workflow,
+        [episode.step[0] for episode in episodes],
+        [episode.step[1] for episode in episodes],
+        [episode.worst.hour for episode in episodes],
+        [episode.measure == "time" for episode in episodes],
     )
     found = defaultdict(list)
-    for place, id, seconds in rows:
-        found[place].append((id, seconds))
+    for index, id, seconds in rows:
+        found[index].append((id, seconds))
     return found
 
 
 def _versions(
-    tables: Tables, among: Among, hours: range, workflows: list[str]
+    tables: AnalyticsViews, scope: AnomalyScope, hours: range, workflows: list[str]
 ) -> dict[str, dict[int, dict[int, tuple[int, float]]]]:
     """By workflow, what `release_before` needs. It goes back a week, for workflows that run once in a week."""
-    attempts = Among(among.workflow).attempts(range(hours.start - WEEK_HOURS, hours.stop))
+    attempts = AnomalyScope(scope.workflow).from_clause(range(hours.start - WEEK_HOURS, hours.stop))
     rows = tables.rows(
         f"SELECT workflow, {_HOUR}, version, count(*), epoch(min(ended_at)) FROM {attempts} "
         "AND version IS NOT NULL AND workflow IN (SELECT unnest($2::VARCHAR[])) GROUP BY ALL",
-        among.workflow,
+        scope.workflow,
         workflows,
     )
     found: dict[str, dict[int, dict[int, tuple[int, float]]]] = defaultdict(dict)

@@ -7,22 +7,28 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec import Struct
 
-from node.features.analytics.insights import intervals
-from node.features.analytics.insights.intervals import Between, Difference, Estimate, executions_min, untold
-from node.features.analytics.insights.scope import KINDS, TOOK, Scope
-from node.features.analytics.insights.split import (
-    GROUPS,
-    Side,
-    Split,
-    StepCompared,
-    Sums,
-    split,
-    steps_compared,
+from node.features.analytics.insights import confidence_intervals
+from node.features.analytics.insights.confidence_intervals import (
+    ConfidenceInterval,
+    EstimatedDifference,
+    SampleEstimate,
+    executions_min,
+    inconclusive_difference,
 )
+from node.features.analytics.insights.decomposition import (
+    GROUPS,
+    ComparisonSide,
+    DurationDecomposition,
+    StepSums,
+    StepTimeComparison,
+    compare_steps,
+    decompose_difference,
+)
+from node.features.analytics.insights.scope import ATTEMPT_DURATION, TIME_COLUMNS, InsightScope
 from node.features.analytics.schema import EXECUTIONS, STEPS
 
 if TYPE_CHECKING:
-    from node.features.analytics.process.tables import Tables
+    from node.features.analytics.process.tables import AnalyticsViews
 
 steps_compared_max: Final = 500
 """Those with the most time on the critical path; the others count as outside of steps."""
@@ -30,62 +36,69 @@ executions_exact_max: Final = 5_000_000
 """The median of more is of a random sample, and its interval that of the sample."""
 
 
-class Comparison(Struct, frozen=True):
+class ScopeComparison(Struct, frozen=True):
     """`kinds`: in the order of KINDS. `split`: None where a side has no executions."""
 
     executions: tuple[int, int]
     failed: tuple[int, int]
-    mean_s: Difference
-    median_s: Difference
-    failure_rate: Difference
-    kinds: list[Difference]
-    steps: list[StepCompared]
-    split: Split | None
+    mean_s: EstimatedDifference
+    median_s: EstimatedDifference
+    failure_rate: EstimatedDifference
+    kinds: list[EstimatedDifference]
+    steps: list[StepTimeComparison]
+    split: DurationDecomposition | None
 
 
-class _Whole(NamedTuple):
+class _SideSummary(NamedTuple):
     """Of a side with executions. `means`: of the duration, and of each kind."""
 
     executions: int
     failed: int
-    means: list[Estimate]
-    median: Between
+    means: list[SampleEstimate]
+    median: ConfidenceInterval
 
 
-def comparison(tables: Tables, a: Scope, b: Scope) -> Comparison:
+def compare_scopes(tables: AnalyticsViews, a: InsightScope, b: InsightScope) -> ScopeComparison:
     """Of one workflow; no execution is on both sides."""
-    wholes = _whole(tables, a), _whole(tables, b)
+    summaries = _summarize(tables, a), _summarize(tables, b)
     steps_a, steps_b = _steps(tables, a, b)
-    sides = Side(_groups(tables, a), steps_a), Side(_groups(tables, b), steps_b)
-    x, y = wholes
+    sides = ComparisonSide(_groups(tables, a), steps_a), ComparisonSide(_groups(tables, b), steps_b)
+    x, y = summaries
     if x is not None and y is not None and min(x.executions, y.executions) >= executions_min:
         means = [
-            intervals.of_means(one, other, among=len(KINDS) if at else 1)
+            confidence_intervals.difference_of_means(one, other, comparisons=len(TIME_COLUMNS) if at else 1)
             for at, (one, other) in enumerate(zip(x.means, y.means, strict=True))
         ]
-        median = intervals.of_intervals(x.median, y.median)
-        failures = intervals.of_intervals(*(intervals.share_between(w.failed, w.executions) for w in (x, y)))
+        median = confidence_intervals.difference_of_intervals(x.median, y.median)
+        failures = confidence_intervals.difference_of_intervals(
+            *(confidence_intervals.proportion_interval(w.failed, w.executions) for w in (x, y))
+        )
     else:
-        means = [untold(*(w.means[at].value if w else None for w in wholes)) for at in range(1 + len(KINDS))]
-        median = untold(*(w.median.value if w else None for w in wholes))
-        failures = untold(*(w.failed / w.executions if w else None for w in wholes))
+        means = [
+            inconclusive_difference(*(w.means[at].value if w else None for w in summaries))
+            for at in range(1 + len(TIME_COLUMNS))
+        ]
+        median = inconclusive_difference(*(w.median.value if w else None for w in summaries))
+        failures = inconclusive_difference(*(w.failed / w.executions if w else None for w in summaries))
     difference_s = means[0].difference
-    return Comparison(
+    return ScopeComparison(
         (x.executions if x else 0, y.executions if y else 0),
         (x.failed if x else 0, y.failed if y else 0),
         means[0],
         median,
         failures,
         means[1:],
-        steps_compared(*sides),
-        None if difference_s is None else split(*sides, difference_s),
+        compare_steps(*sides),
+        None if difference_s is None else decompose_difference(*sides, difference_s),
     )
 
 
-def _whole(tables: Tables, scope: Scope) -> _Whole | None:
-    moments = ", ".join(f"[avg({each}), coalesce(var_samp({each}), 0)]" for each in ("duration_s", *KINDS))
+def _summarize(tables: AnalyticsViews, scope: InsightScope) -> _SideSummary | None:
+    moments = ", ".join(
+        f"[avg({each}), coalesce(var_samp({each}), 0)]" for each in ("duration_s", *TIME_COLUMNS)
+    )
     [(n, failed, *found)] = tables.rows(
-        f"SELECT count(*), count_if(status = 'failed'), {moments} FROM {scope.rows_of(EXECUTIONS)}",
+        f"SELECT count(*), count_if(status = 'failed'), {moments} FROM {scope.from_clause(EXECUTIONS)}",
         scope.workflow,
     )
     if not n:
@@ -93,26 +106,31 @@ def _whole(tables: Tables, scope: Scope) -> _Whole | None:
     stride = (n - 1) // executions_exact_max + 1
     sample = "" if stride == 1 else f"AND hash(id) % {stride} = 0"
     [(median,)] = tables.rows(
-        f"SELECT quantile_cont(duration_s, $2::DOUBLE[]) FROM {scope.rows_of(EXECUTIONS)} {sample}",
+        f"SELECT quantile_cont(duration_s, $2::DOUBLE[]) FROM {scope.from_clause(EXECUTIONS)} {sample}",
         scope.workflow,
-        intervals.around_median(n // stride),
+        confidence_intervals.median_interval_quantiles(n // stride),
     )
-    return _Whole(n, failed, [Estimate(mean, variance / n, n) for mean, variance in found], Between(*median))
+    return _SideSummary(
+        n,
+        failed,
+        [SampleEstimate(mean, variance / n, n) for mean, variance in found],
+        ConfidenceInterval(*median),
+    )
 
 
-def _groups(tables: Tables, scope: Scope) -> list[int]:
-    select = f"SELECT hash(id) % {GROUPS}, count(*) FROM {scope.rows_of(EXECUTIONS)} GROUP BY 1"
+def _groups(tables: AnalyticsViews, scope: InsightScope) -> list[int]:
+    select = f"SELECT hash(id) % {GROUPS}, count(*) FROM {scope.from_clause(EXECUTIONS)} GROUP BY 1"
     found = dict(tables.rows(select, scope.workflow))
     return [found.get(group, 0) for group in range(GROUPS)]
 
 
-def _steps(tables: Tables, a: Scope, b: Scope) -> list[dict[str, dict[int, Sums]]]:
+def _steps(tables: AnalyticsViews, a: InsightScope, b: InsightScope) -> list[dict[str, dict[int, StepSums]]]:
     """By side, step and group."""
     selects = [
         f"""SELECT {side} AS side, step, hash(execution_id) % {GROUPS} AS lot, count(*) AS attempts,
-          count_if(attempt = 1) AS begun, sum({TOOK}) AS took_s, sum({TOOK} + retried_s) AS spent_s,
-          sum(if(critical, {TOOK} + retried_s, 0)) AS critical_s
-        FROM {scope.rows_of(STEPS)} GROUP BY ALL"""
+          count_if(attempt = 1) AS begun, sum({ATTEMPT_DURATION}) AS took_s, sum({ATTEMPT_DURATION} + retried_s) AS spent_s,
+          sum(if(critical, {ATTEMPT_DURATION} + retried_s, 0)) AS critical_s
+        FROM {scope.from_clause(STEPS)} GROUP BY ALL"""
         for side, scope in enumerate((a, b))
     ]
     found = tables.rows(
@@ -121,7 +139,7 @@ def _steps(tables: Tables, a: Scope, b: Scope) -> list[dict[str, dict[int, Sums]
         ORDER BY side, step, lot""",
         a.workflow,
     )
-    sides: list[dict[str, dict[int, Sums]]] = [{}, {}]
+    sides: list[dict[str, dict[int, StepSums]]] = [{}, {}]
     for side, step, group, *sums in found:
-        sides[side].setdefault(step, {})[group] = Sums(*sums)
+        sides[side].setdefault(step, {})[group] = StepSums(*sums)
     return sides

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from node.features.analytics import limits
-from node.features.analytics.insights.scope import HAS_FAILED, TOOK, Scope, steps_max
+from node.features.analytics.insights.scope import ATTEMPT_DURATION, HAS_FAILED, InsightScope, steps_max
 from node.features.analytics.schema import EXECUTIONS, STEPS
 
 if TYPE_CHECKING:
-    from node.features.analytics.process.tables import Tables
+    from node.features.analytics.process.tables import AnalyticsViews
 
 variants_max: Final = 10_000
 variants_bytes_max: Final = limits.answer_bytes_max // 2
@@ -31,7 +31,7 @@ executions_exact_max: Final = 8_000_000
 """Quantiles of more are approximate: exact ones need all durations in memory."""
 
 
-class Loop(Struct, frozen=True):
+class StepRepetition(Struct, frozen=True):
     """How often a step began within one execution, where that is not always once."""
 
     step: str
@@ -39,11 +39,11 @@ class Loop(Struct, frozen=True):
     max: int
 
 
-class Variant(Struct, frozen=True):
+class PathVariant(Struct, frozen=True):
     """The executions with one path. `example`: the one that ended last."""
 
     steps: list[str]
-    loops: list[Loop]
+    loops: list[StepRepetition]
     executions: int
     failed: int
     median_s: float
@@ -51,7 +51,7 @@ class Variant(Struct, frozen=True):
     example: str
 
 
-class Rare(Struct, frozen=True):
+class RareVariants(Struct, frozen=True):
     """The variants that are not listed."""
 
     variants: int = 0
@@ -60,7 +60,7 @@ class Rare(Struct, frozen=True):
     mean_s: float | None = None
 
 
-class StepTaken(Struct, frozen=True):
+class PathStepStats(Struct, frozen=True):
     """`mean_s`: of an attempt, from its turn to its end."""
 
     step: str
@@ -70,32 +70,32 @@ class StepTaken(Struct, frozen=True):
     mean_s: float
 
 
-class Paths(Struct, frozen=True):
+class PathReport(Struct, frozen=True):
     """`versions`: (version, executions). `pairs`: (a, b, executions), a < b. `follows`: (a, b, how often); None is the
     beginning or the end of a case. `is_graph_whole`: no bound has cut these or `steps`."""
 
     executions: int = 0
     versions: list[tuple[int | None, int]] = []
-    variants: list[Variant] = []
-    rare: Rare = Rare()
-    steps: list[StepTaken] = []
+    variants: list[PathVariant] = []
+    rare: RareVariants = RareVariants()
+    steps: list[PathStepStats] = []
     pairs: list[tuple[str, str, int]] = []
     follows: list[tuple[str | None, str | None, int]] = []
     is_graph_whole: bool = True
     are_quantiles_exact: bool = True
 
 
-def paths(tables: Tables, scope: Scope, limit: int) -> Paths:
+def find_paths(tables: AnalyticsViews, scope: InsightScope, limit: int) -> PathReport:
     """The `limit` most frequent variants."""
     versions = tables.rows(
-        f"SELECT version, count(*) FROM {scope.rows_of(EXECUTIONS)} GROUP BY 1 ORDER BY 1 DESC",
+        f"SELECT version, count(*) FROM {scope.from_clause(EXECUTIONS)} GROUP BY 1 ORDER BY 1 DESC",
         scope.workflow,
     )
     executions = sum(count for _, count in versions)
     if not executions:
-        return Paths()
+        return PathReport()
     is_exact = executions <= executions_exact_max
-    _gather(tables, scope, "quantile_cont" if is_exact else "approx_quantile")
+    _create_temp_tables(tables, scope, "quantile_cont" if is_exact else "approx_quantile")
     variants = _variants(tables, scope, min(limit, variants_max))
     [rare] = tables.rows(
         "SELECT count(*), coalesce(sum(n), 0), coalesce(sum(failed), 0), sum(seconds) / sum(n) "
@@ -105,11 +105,11 @@ def paths(tables: Tables, scope: Scope, limit: int) -> Paths:
     steps = _steps(tables, scope)
     pairs = [] if scope.is_log else _pairs(tables, [each.step for each in steps[:paired_steps_max]])
     follows = _follows(tables) if scope.is_log else []
-    return Paths(
+    return PathReport(
         executions,
         versions[:versions_max],
         variants,
-        Rare(*rare),
+        RareVariants(*rare),
         steps[:steps_max],
         pairs,
         follows[:follows_max],
@@ -118,13 +118,13 @@ def paths(tables: Tables, scope: Scope, limit: int) -> Paths:
     )
 
 
-def _gather(tables: Tables, scope: Scope, quantile: str) -> None:
+def _create_temp_tables(tables: AnalyticsViews, scope: InsightScope, quantile: str) -> None:
     """The tables `variants`, with a row for each, and `sets`, the same without order and repetitions."""
     tables.rows(
         f"""CREATE OR REPLACE TEMP TABLE variants AS SELECT row_number() OVER (ORDER BY n DESC, path) AS place, * FROM (
           SELECT path, count(*) AS n, count_if(status = 'failed') AS failed, sum(duration_s) AS seconds,
             {quantile}(duration_s, [0.5, 0.95]) AS quantiles, arg_max(id, ended_at) AS example
-          FROM {scope.rows_of(EXECUTIONS)} GROUP BY path)""",
+          FROM {scope.from_clause(EXECUTIONS)} GROUP BY path)""",
         scope.workflow,
     )
     tables.rows(
@@ -133,7 +133,7 @@ def _gather(tables: Tables, scope: Scope, quantile: str) -> None:
     )
 
 
-def _variants(tables: Tables, scope: Scope, limit: int) -> list[Variant]:
+def _variants(tables: AnalyticsViews, scope: InsightScope, limit: int) -> list[PathVariant]:
     found = tables.rows(
         """SELECT place, path, n, failed, quantiles, example FROM variants WHERE place <= $1
         QUALIFY sum(coalesce(strlen(array_to_string(path, '", "')), 0)) OVER (ORDER BY place) <= $2 ORDER BY place""",
@@ -142,18 +142,18 @@ def _variants(tables: Tables, scope: Scope, limit: int) -> list[Variant]:
     )
     loops = {} if scope.is_log else _loops(tables, scope, len(found))
     return [
-        Variant(path, loops.get(place, []), n, failed, quantiles[0], quantiles[1], example)
-        for place, path, n, failed, quantiles, example in found
+        PathVariant(path, loops.get(rank, []), n, failed, quantiles[0], quantiles[1], example)
+        for rank, path, n, failed, quantiles, example in found
     ]
 
 
-def _loops(tables: Tables, scope: Scope, count: int) -> dict[int, list[Loop]]:
+def _loops(tables: AnalyticsViews, scope: InsightScope, count: int) -> dict[int, list[StepRepetition]]:
     """By the place of the variant. Executions without any repetition are not looked at, but counted."""
     found = tables.rows(
         f"""SELECT place, step, if(sum(looping) < any_value(n), 1, min(times)), max(times) FROM (
           SELECT place, n, looping, unnest(path) AS step, unnest(path_counts) AS times,
             generate_subscripts(path, 1) AS position
-          FROM (SELECT path, path_counts, count(*) AS looping FROM {scope.rows_of(EXECUTIONS)}
+          FROM (SELECT path, path_counts, count(*) AS looping FROM {scope.from_clause(EXECUTIONS)}
                 AND list_max(path_counts) > 1 GROUP BY ALL)
           JOIN variants USING (path) WHERE place <= $2)
         GROUP BY place, position, step HAVING max(times) > 1 ORDER BY place, position""",
@@ -161,25 +161,25 @@ def _loops(tables: Tables, scope: Scope, count: int) -> dict[int, list[Loop]]:
         count,
     )
     loops = defaultdict(list)
-    for place, *loop in found:
-        loops[place].append(Loop(*loop))
+    for rank, *loop in found:
+        loops[rank].append(StepRepetition(*loop))
     return loops
 
 
-def _steps(tables: Tables, scope: Scope) -> list[StepTaken]:
+def _steps(tables: AnalyticsViews, scope: InsightScope) -> list[PathStepStats]:
     """Those that were taken most first; one beyond the bound."""
     found = tables.rows(
         f"""SELECT step, executions, coalesce(attempts, 0), coalesce(failures, 0), coalesce(mean_s, 0)
         FROM (SELECT step, sum(n) AS executions FROM (SELECT unnest(taken) AS step, n FROM sets) GROUP BY step)
-        LEFT JOIN (SELECT step, count(*) AS attempts, count_if({HAS_FAILED}) AS failures, avg({TOOK}) AS mean_s
-                   FROM {scope.rows_of(STEPS)} GROUP BY step) USING (step)
+        LEFT JOIN (SELECT step, count(*) AS attempts, count_if({HAS_FAILED}) AS failures, avg({ATTEMPT_DURATION}) AS mean_s
+                   FROM {scope.from_clause(STEPS)} GROUP BY step) USING (step)
         ORDER BY executions DESC, step LIMIT {steps_max + 1}""",
         scope.workflow,
     )
-    return [StepTaken(*row) for row in found]
+    return [PathStepStats(*row) for row in found]
 
 
-def _pairs(tables: Tables, steps: list[str]) -> list[tuple[str, str, int]]:
+def _pairs(tables: AnalyticsViews, steps: list[str]) -> list[tuple[str, str, int]]:
     return tables.rows(
         """WITH took AS (
           SELECT * FROM (SELECT rowid AS way, n, unnest(taken) AS step FROM sets)
@@ -190,7 +190,7 @@ def _pairs(tables: Tables, steps: list[str]) -> list[tuple[str, str, int]]:
     )
 
 
-def _follows(tables: Tables) -> list[tuple[str | None, str | None, int]]:
+def _follows(tables: AnalyticsViews) -> list[tuple[str | None, str | None, int]]:
     """The most frequent first; one beyond the bound."""
     return tables.rows(
         f"""SELECT a, b, sum(n) FROM (

@@ -6,29 +6,29 @@ import re
 from datetime import UTC, date, datetime, timedelta
 from typing import Final
 
-from node.api.problems import invalid_query
-from node.features.analytics.asking import moment_of
+from node.api.responses.problems import invalid_query
+from node.features.analytics.api_helpers import parse_time_parameter
 
-FORMS: Final = "2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07"
+PERIOD_FORMATS: Final = "2026-11, 2026-W48, 2026-11-03 or 2026-11-01..2026-11-07"
 _NAMED: Final = re.compile(r"(\d{4})-(?:W(\d\d)|(\d\d)(?:-(\d\d))?)", re.ASCII)
 
 
-def period_named(name: str, text: str) -> tuple[float, float]:
+def parse_named_period(name: str, text: str) -> tuple[float, float]:
     """(since, until). Of `A..B` all of B is in it, unless that is a time. Raises ApiError, about the parameter
     `name`."""
     first, dots, last = (each.strip() for each in text.partition(".."))
     if not dots and not _NAMED.fullmatch(first):
-        raise invalid_query(name, f"must have periods as {FORMS}, got {text[:50]!r}")
-    since, until = _ends(name, first)[0], _ends(name, last if dots else first)[1]
+        raise invalid_query(name, f"must have periods as {PERIOD_FORMATS}, got {text[:50]!r}")
+    since, until = _parse_range(name, first)[0], _parse_range(name, last if dots else first)[1]
     if since >= until:
         raise invalid_query(name, f"has a period that ends before it begins: {text[:80]!r}")
     return since, until
 
 
-def _ends(name: str, text: str) -> tuple[float, float]:
+def _parse_range(name: str, text: str) -> tuple[float, float]:
     found = _NAMED.fullmatch(text)
     if found is None:
-        return moment_of(name, text), moment_of(name, text)
+        return parse_time_parameter(name, text), parse_time_parameter(name, text)
     year, week, month, day = found.groups()
     try:
         if week:

@@ -8,23 +8,23 @@ from typing import Final
 
 from node.features.analytics.schema import DAY_S
 
-parts_max: Final = 125
+buckets_max: Final = 125
 """Of a series: a month in parts of six hours."""
 _WIDTHS_S: Final = (60, 300, 900, 1800, 3600, 7200, 10_800, 21_600, 43_200, DAY_S)
 
 
-def parts_of(since: float, until: float) -> tuple[int, int, int]:
+def split_into_buckets(since: float, until: float) -> tuple[int, int, int]:
     """(beginning, width, count) of at most `parts_max` equal parts that cover both times, and begin at round ones."""
-    days = math.floor((until - since) / DAY_S / (parts_max - 2)) + 1
+    days = math.floor((until - since) / DAY_S / (buckets_max - 2)) + 1
     for width_s in (*_WIDTHS_S, days * DAY_S):
         first = math.floor(since / width_s)
         count = max(math.ceil(until / width_s) - first, 1)
-        if count <= parts_max:
+        if count <= buckets_max:
             break
     return first * width_s, width_s, count
 
 
-def chosen(sizes: Sequence[float], count: int) -> dict[int, float]:
+def sample_by_size(sizes: Sequence[float], count: int) -> dict[int, float]:
     """About `count` places, evenly spread, each with how many it stands for. The chance of one is in proportion to its
     size, so one that stands out is certain, and stands for itself alone. None of size 0 is among them."""
     rest = {at: size for at, size in enumerate(sizes) if size > 0}

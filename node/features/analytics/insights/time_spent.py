@@ -14,24 +14,31 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec import Struct
 
-from node.features.analytics.insights.sampling import chosen, parts_of
-from node.features.analytics.insights.scope import HAS_FAILED, KINDS, Scope, ratio, steps_max, within
+from node.features.analytics.insights.sampling import sample_by_size, split_into_buckets
+from node.features.analytics.insights.scope import (
+    HAS_FAILED,
+    TIME_COLUMNS,
+    InsightScope,
+    period_condition,
+    ratio,
+    steps_max,
+)
 from node.features.analytics.schema import EXECUTIONS, STEPS, WAITS
 
 if TYPE_CHECKING:
-    from node.features.analytics.process.tables import Tables
+    from node.features.analytics.process.tables import AnalyticsViews
 
 executions_exact_max: Final = 1_000_000
 """Quantiles of more are of a sample."""
 attempts_exact_max: Final = 5_000_000
 """The steps of more are of a sample of a quarter as many; a core adds up some seven million in a second."""
 slowest_max: Final = 10
-_ONE_IN: Final = 32
-_PARTS_READ_MIN: Final = 8
-_NO_TIME: Final = (0.0,) * len(KINDS)
+_SAMPLE_ONE_IN: Final = 32
+_BUCKETS_READ_MIN: Final = 8
+_NO_TIME: Final = (0.0,) * len(TIME_COLUMNS)
 
 
-class StepTime(Struct, frozen=True):
+class StepTimeBreakdown(Struct, frozen=True):
     """`kinds`: its seconds on the critical path, as means over all executions, in the order of KINDS."""
 
     step: str
@@ -41,7 +48,7 @@ class StepTime(Struct, frozen=True):
     kinds: list[float]
 
 
-class PartTime(Struct, frozen=True):
+class BucketTimeBreakdown(Struct, frozen=True):
     """The executions that ended in one part of the period. `kinds`: means."""
 
     since: float
@@ -51,7 +58,7 @@ class PartTime(Struct, frozen=True):
     kinds: list[float]
 
 
-class Slow(Struct, frozen=True):
+class SlowExecution(Struct, frozen=True):
     """One of the slowest executions."""
 
     id: str
@@ -60,7 +67,7 @@ class Slow(Struct, frozen=True):
     ended_at: float
 
 
-class TimeSpent(Struct, frozen=True):
+class TimeBreakdown(Struct, frozen=True):
     """`kinds` = `outside_steps` + those of `steps`. `quantiles_of`, `steps_of`: the share of the rows that were
     read."""
 
@@ -70,15 +77,15 @@ class TimeSpent(Struct, frozen=True):
     p95_s: float | None = None
     kinds: Sequence[float] = _NO_TIME
     outside_steps: Sequence[float] = _NO_TIME
-    steps: list[StepTime] = []
+    steps: list[StepTimeBreakdown] = []
     part_s: int = 0
-    series: list[PartTime] = []
-    slowest: list[Slow] = []
+    series: list[BucketTimeBreakdown] = []
+    slowest: list[SlowExecution] = []
     quantiles_of: float = 1.0
     steps_of: float = 1.0
 
 
-class _Sums(NamedTuple):
+class _BucketSums(NamedTuple):
     """Of one part of the period."""
 
     executions: int = 0
@@ -88,49 +95,49 @@ class _Sums(NamedTuple):
     kinds: Sequence[float] = _NO_TIME
 
 
-class _Parts(NamedTuple):
+class _Buckets(NamedTuple):
     since: int
     width_s: int
     number: int
 
-    def place(self, column: str) -> str:
+    def index_sql(self, column: str) -> str:
         """The last one has what a clock that is ahead has put behind it. A small type is grouped without hashing."""
-        place = f"(epoch_us({column}) - ({self.since * 10**6})) // {self.width_s * 10**6}"
-        return f"least({place}, {self.number - 1})::UTINYINT"
+        index = f"(epoch_us({column}) - ({self.since * 10**6})) // {self.width_s * 10**6}"
+        return f"least({index}, {self.number - 1})::UTINYINT"
 
-    def ends(self, at: int) -> tuple[float, float]:
+    def time_range(self, at: int) -> tuple[float, float]:
         since = self.since + at * self.width_s
         return since, since + self.width_s if at < self.number - 1 else math.inf
 
 
-def time_spent(tables: Tables, scope: Scope) -> TimeSpent:
+def compute_time_breakdown(tables: AnalyticsViews, scope: InsightScope) -> TimeBreakdown:
     """See above."""
-    parts = _parts(tables, scope)
-    sums = _sums(tables, scope, parts)
+    buckets = _buckets(tables, scope)
+    sums = _sums(tables, scope, buckets)
     executions = sum(each.executions for each in sums)
     if not executions:
-        return TimeSpent()
+        return TimeBreakdown()
     kinds = [sum(column) / executions for column in zip(*(each.kinds for each in sums), strict=True)]
     outside = [each / executions for each in _outside_steps(tables, scope)]
-    quantiles = _quantiles(tables, scope, parts, executions)
-    weights = _parts_to_read(sums)
-    steps = _steps(tables, scope, parts, weights, executions)
+    quantiles = _quantiles(tables, scope, buckets, executions)
+    weights = _buckets_to_read(sums)
+    steps = _steps(tables, scope, buckets, weights, executions)
     attempts = sum(each.attempts for each in sums)
     if weights is not None:
-        steps = fitted(
+        steps = scale_to_totals(
             steps, attempts, [max(whole - own, 0.0) for whole, own in zip(kinds, outside, strict=True)]
         )
-    return TimeSpent(
+    return TimeBreakdown(
         executions,
         sum(each.failed for each in sums),
         *quantiles.get(None, (None, None)),
         kinds=kinds,
         outside_steps=outside,
         steps=sorted(steps, key=lambda step: (-sum(step.kinds), step.step)),
-        part_s=parts.width_s,
+        part_s=buckets.width_s,
         series=[
-            PartTime(
-                parts.ends(at)[0],
+            BucketTimeBreakdown(
+                buckets.time_range(at)[0],
                 each.executions,
                 each.failed,
                 quantiles.get(at, (None, None))[1],
@@ -139,17 +146,19 @@ def time_spent(tables: Tables, scope: Scope) -> TimeSpent:
             for at, each in enumerate(sums)
         ],
         slowest=_slowest(tables, scope, sums),
-        quantiles_of=1 / _ONE_IN if executions > executions_exact_max else 1.0,
+        quantiles_of=1 / _SAMPLE_ONE_IN if executions > executions_exact_max else 1.0,
         steps_of=1.0 if weights is None else sum(sums[at].attempts for at in weights) / attempts,
     )
 
 
-def fitted(steps: Sequence[StepTime], attempts: int, kinds: Sequence[float]) -> list[StepTime]:
+def scale_to_totals(
+    steps: Sequence[StepTimeBreakdown], attempts: int, kinds: Sequence[float]
+) -> list[StepTimeBreakdown]:
     """Estimates, scaled so that they add up to what is known of all executions."""
     by_count = ratio(attempts, sum(step.attempts for step in steps))
     by_kind = [ratio(whole, sum(step.kinds[at] for step in steps)) for at, whole in enumerate(kinds)]
     return [
-        StepTime(
+        StepTimeBreakdown(
             step.step,
             round(step.attempts * by_count),
             round(step.critical_attempts * by_count),
@@ -160,67 +169,69 @@ def fitted(steps: Sequence[StepTime], attempts: int, kinds: Sequence[float]) -> 
     ]
 
 
-def _parts(tables: Tables, scope: Scope) -> _Parts:
+def _buckets(tables: AnalyticsViews, scope: InsightScope) -> _Buckets:
     since, until = scope.since, min(scope.until, tables.now)
     if scope.is_log or not math.isfinite(since):
-        select = f"SELECT epoch(min(ended_at)), epoch(max(ended_at)) FROM {scope.rows_of(EXECUTIONS)}"
+        select = f"SELECT epoch(min(ended_at)), epoch(max(ended_at)) FROM {scope.from_clause(EXECUTIONS)}"
         [(first, last)] = tables.rows(select, scope.workflow)
         since, until = (0.0, 0.0) if first is None else (first - 1e-6, last + 1e-6)
-    return _Parts(*parts_of(since, max(since, until)))
+    return _Buckets(*split_into_buckets(since, max(since, until)))
 
 
-def _sums(tables: Tables, scope: Scope, parts: _Parts) -> list[_Sums]:
+def _sums(tables: AnalyticsViews, scope: InsightScope, buckets: _Buckets) -> list[_BucketSums]:
     """Leaves the table `sums`, with a sample of each part's durations: to read them again would take a third more."""
     tables.rows(
         f"""CREATE OR REPLACE TEMP TABLE sums AS
-        SELECT {parts.place("ended_at")} AS part, count(*), sum((status = 'failed')::INTEGER), sum(attempts),
-          max(duration_s), {", ".join(f"sum({kind})" for kind in KINDS)},
-          list(duration_s) FILTER (hash(ended_at) & {_ONE_IN - 1} = 0) AS durations
-        FROM {scope.rows_of(EXECUTIONS)} GROUP BY 1""",
+        SELECT {buckets.index_sql("ended_at")} AS part, count(*), sum((status = 'failed')::INTEGER), sum(attempts),
+          max(duration_s), {", ".join(f"sum({kind})" for kind in TIME_COLUMNS)},
+          list(duration_s) FILTER (hash(ended_at) & {_SAMPLE_ONE_IN - 1} = 0) AS durations
+        FROM {scope.from_clause(EXECUTIONS)} GROUP BY 1""",
         scope.workflow,
     )
     found = tables.rows("SELECT * EXCLUDE (durations) FROM sums")
-    by_place = {row[0]: _Sums(row[1], row[2], row[3], row[4], row[5:]) for row in found}
-    return [by_place.get(at, _Sums()) for at in range(parts.number)]
+    by_index = {row[0]: _BucketSums(row[1], row[2], row[3], row[4], row[5:]) for row in found}
+    return [by_index.get(at, _BucketSums()) for at in range(buckets.number)]
 
 
-def _outside_steps(tables: Tables, scope: Scope) -> list[float]:
+def _outside_steps(tables: AnalyticsViews, scope: InsightScope) -> list[float]:
     [(limited_s, retried_s)] = tables.rows(
         "SELECT sum(duration_s) FILTER (waited_for = 'gate'), sum(duration_s) FILTER (waited_for = 'retry') "
-        f"FROM {scope.rows_of(WAITS)} AND seq IS NULL",
+        f"FROM {scope.from_clause(WAITS)} AND seq IS NULL",
         scope.workflow,
     )
     return [0.0, limited_s or 0.0, 0.0, 0.0, retried_s or 0.0]
 
 
 def _quantiles(
-    tables: Tables, scope: Scope, parts: _Parts, executions: int
+    tables: AnalyticsViews, scope: InsightScope, buckets: _Buckets, executions: int
 ) -> dict[int | None, tuple[float | None, float | None]]:
     """(median, p95) by part; None: of all."""
     select = "SELECT part, quantile_cont(duration_s, [0.5, 0.95]) FROM ({}) GROUP BY ROLLUP (part)"
     if executions > executions_exact_max:
         found = tables.rows(select.format("SELECT part, unnest(durations) AS duration_s FROM sums"))
     else:
-        durations = f"SELECT {parts.place('ended_at')} AS part, duration_s FROM {scope.rows_of(EXECUTIONS)}"
+        durations = (
+            f"SELECT {buckets.index_sql('ended_at')} AS part, duration_s FROM {scope.from_clause(EXECUTIONS)}"
+        )
         found = tables.rows(select.format(durations), scope.workflow)
     return {part: (both[0], both[1]) for part, both in found if both}
 
 
-def _slowest(tables: Tables, scope: Scope, sums: Sequence[_Sums]) -> list[Slow]:
+def _slowest(tables: AnalyticsViews, scope: InsightScope, sums: Sequence[_BucketSums]) -> list[SlowExecution]:
     # So many parts have one that is at least as slow, and most groups of rows have none. Without MATERIALIZED the
     # files are read twice.
     longest = sorted((each.longest_s for each in sums if each.executions), reverse=True)
     found = tables.rows(
         f"""WITH slow AS MATERIALIZED (
-          SELECT id, duration_s, status, epoch(ended_at) FROM {scope.rows_of(EXECUTIONS)} AND duration_s >= $2)
+          SELECT id, duration_s, status, epoch(ended_at) FROM {scope.from_clause(EXECUTIONS)} AND duration_s >= $2)
         SELECT * FROM slow ORDER BY duration_s DESC, id LIMIT {slowest_max}""",
         scope.workflow,
         longest[slowest_max - 1] if len(longest) >= slowest_max else -math.inf,
     )
-    return [Slow(*row) for row in found]
+    return [SlowExecution(*row) for row in found]
 
 
-def _parts_to_read(sums: Sequence[_Sums]) -> dict[int, float] | None:
+def _buckets_to_read(sums: Sequence[_BucketSums]) -> dict[int, float] | None:
     """With their weights; None: all. A part counts by its attempts, its time and its failures, so that a bad hour is
     neither missed nor taken for a bad week."""
     attempts = sum(each.attempts for each in sums)
@@ -232,34 +243,38 @@ def _parts_to_read(sums: Sequence[_Sums]) -> dict[int, float] | None:
         for each in sums
     ]
     in_use = sum(1 for each in sums if each.executions)
-    weights = chosen(sizes, max(round(in_use * attempts_exact_max / 4 / attempts), _PARTS_READ_MIN))
+    weights = sample_by_size(sizes, max(round(in_use * attempts_exact_max / 4 / attempts), _BUCKETS_READ_MIN))
     return None if len(weights) == in_use else weights
 
 
 def _steps(
-    tables: Tables, scope: Scope, parts: _Parts, weights: Mapping[int, float] | None, executions: int
-) -> list[StepTime]:
+    tables: AnalyticsViews,
+    scope: InsightScope,
+    buckets: _Buckets,
+    weights: Mapping[int, float] | None,
+    executions: int,
+) -> list[StepTimeBreakdown]:
     """As making/rows.py adds them up: an attempt that was tried again counts wholly as trying again."""
-    place, among = "0", "true"
+    index, bucket_filter = "0", "true"
     if weights is not None:
-        place = parts.place(STEPS.ended)
-        among = " OR ".join(within(STEPS.ended, *parts.ends(at)) for at in weights)
-    is_again = "status IN ('retried', 'dead_letter')"
-    kinds = [f"sum({kind} * weight) FILTER (critical AND NOT {is_again})" for kind in KINDS[:-1]]
-    kinds.append(f"sum(({' + '.join(KINDS)}) * weight) FILTER (critical AND {is_again})")
+        index = buckets.index_sql(STEPS.ended)
+        bucket_filter = " OR ".join(period_condition(STEPS.ended, *buckets.time_range(at)) for at in weights)
+    is_retried = "status IN ('retried', 'dead_letter')"
+    kinds = [f"sum({kind} * weight) FILTER (critical AND NOT {is_retried})" for kind in TIME_COLUMNS[:-1]]
+    kinds.append(f"sum(({' + '.join(TIME_COLUMNS)}) * weight) FILTER (critical AND {is_retried})")
     found = tables.rows(
         f"""SELECT step, sum(n * weight), sum(n * weight) FILTER (critical), sum(n * weight) FILTER ({HAS_FAILED}),
           {", ".join(kinds)}
         FROM (SELECT *, ($2::DOUBLE[])[part + 1] AS weight FROM (
-          SELECT step, status, critical, {place} AS part, count(*) AS n,
-            {", ".join(f"sum({kind}) AS {kind}" for kind in KINDS)}
-          FROM {scope.rows_of(STEPS)} AND ({among}) GROUP BY ALL))
-        GROUP BY step ORDER BY sum({" + ".join(KINDS)}) FILTER (critical) DESC, step LIMIT {steps_max}""",
+          SELECT step, status, critical, {index} AS part, count(*) AS n,
+            {", ".join(f"sum({kind}) AS {kind}" for kind in TIME_COLUMNS)}
+          FROM {scope.from_clause(STEPS)} AND ({bucket_filter}) GROUP BY ALL))
+        GROUP BY step ORDER BY sum({" + ".join(TIME_COLUMNS)}) FILTER (critical) DESC, step LIMIT {steps_max}""",
         scope.workflow,
-        [1.0] if weights is None else [weights.get(at, 0.0) for at in range(parts.number)],
+        [1.0] if weights is None else [weights.get(at, 0.0) for at in range(buckets.number)],
     )
     return [
-        StepTime(
+        StepTimeBreakdown(
             step,
             round(n),
             round(critical or 0),

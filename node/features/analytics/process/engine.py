@@ -9,8 +9,8 @@ from pathlib import Path
 import duckdb
 
 from node.features.analytics import limits
-from node.features.analytics.schema import Table
-from node.features.analytics.store.parts import Part
+from node.features.analytics.schema import TableSchema
+from node.features.analytics.store.parts import TablePart
 
 Connection = duckdb.DuckDBPyConnection
 
@@ -38,26 +38,26 @@ def connect() -> Connection:
 
 def spill_into(connection: Connection, folder: Path) -> None:
     """For what does not fit into memory."""
-    connection.execute(f"SET temp_directory = {quoted(folder / 'spill')}")
+    connection.execute(f"SET temp_directory = {sql_literal(folder / 'spill')}")
 
 
-def quoted(text: object) -> str:
+def sql_literal(text: object) -> str:
     """As a literal of SQL, where no parameter can stand."""
     pieces = ["'" + piece.replace("'", "''") + "'" for piece in str(text).split("\0")]
     return pieces[0] if len(pieces) == 1 else f"({' || chr(0) || '.join(pieces)})"
 
 
-def listed(texts: Iterable[object]) -> str:
+def sql_literals(texts: Iterable[object]) -> str:
     """The same of several, with commas."""
-    return ", ".join(map(quoted, texts))
+    return ", ".join(map(sql_literal, texts))
 
 
-def columns_of(table: Table) -> str:
+def column_list(table: TableSchema) -> str:
     """For a SELECT."""
     return ", ".join(f'"{column.name}"' for column in table.columns)
 
 
-def rows_in(table: Table, parts: Iterable[Part], folder: Path | None = None) -> str:
+def select_from_parts(table: TableSchema, parts: Iterable[TablePart], folder: Path | None = None) -> str:
     """A SELECT of the table, with the columns that this version knows. `folder`: where the files are, if not in their
     places."""
     files = sorted(
@@ -67,14 +67,14 @@ def rows_in(table: Table, parts: Iterable[Part], folder: Path | None = None) -> 
         if file.table == table.name
     )
     selects = [
-        f"SELECT {_first_columns(table, count)} FROM read_parquet([{listed(path for _, path in alike)}], "  # noqa: S608
+        f"SELECT {_first_columns(table, count)} FROM read_parquet([{sql_literals(path for _, path in alike)}], "  # noqa: S608
         "hive_partitioning = false)"
         for count, alike in groupby(files, key=lambda file: file[0])
     ]
     return " UNION ALL ".join(selects) or f"SELECT {_first_columns(table, 0)} WHERE false"
 
 
-def _first_columns(table: Table, count: int) -> str:
+def _first_columns(table: TableSchema, count: int) -> str:
     return ", ".join(
         f'"{column.name}"' if at < count else f'NULL::{column.type} AS "{column.name}"'
         for at, column in enumerate(table.columns)

@@ -2,47 +2,48 @@
 
 from __future__ import annotations
 
+import msgspec
 from msgspec import Raw, Struct
 
-from node.failure import Failure
-from node.features.analytics.store.chores import AnyChore, Bounds
-from node.inquiry import Gap, Withheld
+from node.analytics_query import DataGap, WithheldValue
+from node.failure import SerializedError
+from node.features.analytics.store.jobs import AnyIngesterJob, IngesterContext
 
-KEEPER = "keeper"
+INGESTER = "keeper"
 READER = "reader"
 
 
-class Reading(Struct, frozen=True):
+class ReaderRequest(Struct, frozen=True):
     """For a reader. `work`: an empty folder. `workflows`: (tenant, id) of those that the caller may read; None: all."""
 
-    inquiry: Raw
+    query: Raw = msgspec.field(name="inquiry")
     work: str
     tenant: str | None
     workflows: list[tuple[str, str]] | None
     now: float
 
 
-class Read(Struct, frozen=True):
+class ReaderResult(Struct, frozen=True):
     """What an inquiry has given, and the gaps that the catalog had at that moment."""
 
     value: Raw
-    gaps: list[Gap]
-    withheld: tuple[Withheld, ...] = ()
+    gaps: list[DataGap]
+    withheld: tuple[WithheldValue, ...] = ()
 
 
-class Keeping(Struct, frozen=True):
+class IngesterRequest(Struct, frozen=True):
     """For the keeper."""
 
-    chore: AnyChore
-    bounds: Bounds
+    job: AnyIngesterJob = msgspec.field(name="chore")
+    bounds: IngesterContext
     work: str
 
 
-class Ended(Struct, frozen=True):
+class JobResponse(Struct, frozen=True):
     """`value`, or else `failure`. `damaged`: parts that could not be read. `fault`: where a bug of ours was."""
 
     value: Raw = Raw(b"\xc0")
-    failure: Failure | None = None
+    failure: SerializedError | None = None
     damaged: tuple[str, ...] = ()
     is_catalog_damaged: bool = False
     fault: str = ""

@@ -6,12 +6,18 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from node.features.analytics.process.engine import Connection, listed, quoted, rows_in, spill_into
+from node.features.analytics.process.engine import (
+    Connection,
+    select_from_parts,
+    spill_into,
+    sql_literal,
+    sql_literals,
+)
 from node.features.analytics.schema import TABLES
-from node.features.analytics.store.parts import Part
+from node.features.analytics.store.parts import TablePart
 
 
-class Tables:
+class AnalyticsViews:
     """`executions`, `steps` and `waits` are views of `connection`, which opens no other file but those in `work`, and
     whose settings are locked. Users' own SQL is checked first (statement.py): it could write to what it may read."""
 
@@ -19,7 +25,7 @@ class Tables:
         self,
         connection: Connection,
         work: Path,
-        parts: Sequence[Part],
+        parts: Sequence[TablePart],
         *,
         now: float,
         workflows: Sequence[tuple[str, str]] | None = None,
@@ -38,14 +44,14 @@ class Tables:
         spill_into(connection, work)
         paths = [part.path(file.table) for part in parts for file in part.files]
         connection.execute(
-            f"SET allowed_paths = [{listed(paths)}]; SET allowed_directories = [{quoted(work)}]"
+            f"SET allowed_paths = [{sql_literals(paths)}]; SET allowed_directories = [{sql_literal(work)}]"
         )
         connection.execute("SET enable_external_access = false; SET lock_configuration = true")
         for table in TABLES:
-            rows = rows_in(table, parts if workflows is None or workflows else ())
+            rows = select_from_parts(table, parts if workflows is None or workflows else ())
             if workflows:
                 # OFFSET keeps a query's own conditions from seeing a row before this one does: they could tell of it
-                rows = f"SELECT * FROM ({rows}) WHERE {_among(workflows)} {'' if is_ours else 'OFFSET 0'}"  # noqa: S608
+                rows = f"SELECT * FROM ({rows}) WHERE {_workflow_filter(workflows)} {'' if is_ours else 'OFFSET 0'}"  # noqa: S608
             connection.execute(f"CREATE VIEW {table.name} AS {rows}")
 
     def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:
@@ -53,11 +59,11 @@ class Tables:
         return self.connection.execute(sql, list(values)).fetchall()
 
 
-def _among(workflows: Sequence[tuple[str, str]]) -> str:
+def _workflow_filter(workflows: Sequence[tuple[str, str]]) -> str:
     by_tenant: dict[str, list[str]] = {}
     for tenant, workflow in workflows:
         by_tenant.setdefault(tenant, []).append(workflow)
     return " OR ".join(
-        f"(tenant = {quoted(tenant)} AND workflow IN ({listed(names)}))"
+        f"(tenant = {sql_literal(tenant)} AND workflow IN ({sql_literals(names)}))"
         for tenant, names in by_tenant.items()
     )

@@ -16,12 +16,12 @@ from typing import Final, Self
 
 import msgspec
 
+from node.analytics_query import DataGap
 from node.coordinator.state.store.sqlite import open_database, open_reader
 from node.features.analytics.schema import DAY_S, day_of
-from node.features.analytics.store.coverage import Coverage
-from node.features.analytics.store.numbers import Numbers
-from node.features.analytics.store.parts import CATALOG, Part
-from node.inquiry import Gap
+from node.features.analytics.store.coverage import TableCoverage
+from node.features.analytics.store.number_set import ExecutionNumberSet
+from node.features.analytics.store.parts import CATALOG_FILE, TablePart
 
 _FORMAT: Final = 1
 _SCHEMA: Final = """
@@ -50,11 +50,11 @@ DROPPED_BEFORE: Final = "dropped_before"
 """Names of values. The last is a day: earlier ones have had to make room, and are not taken again."""
 INPUT_HASHES: Final = "#input_hash"
 """The name under which the table `sealed` records the removal of a workflow's input hashes. No fact can have it."""
-_part: Final = msgspec.msgpack.Decoder(Part).decode
+_decode_part: Final = msgspec.msgpack.Decoder(TablePart).decode
 _encode: Final = msgspec.msgpack.Encoder().encode
 
 
-class Damage(msgspec.Struct, frozen=True):
+class DamagedFile(msgspec.Struct, frozen=True):
     """A file that was set aside. `executions`: how many its day had of the tenant with it, up to `last_end`."""
 
     at: float
@@ -65,10 +65,10 @@ class Damage(msgspec.Struct, frozen=True):
     tenant: str
     executions: int
     last_end: float
-    is_mended: bool
+    is_repaired: bool = msgspec.field(name="is_mended")
 
 
-class Catalog:
+class PartCatalog:
     """The reading side. Its methods block, and raise sqlite3.Error."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
@@ -78,7 +78,7 @@ class Catalog:
     @contextlib.contextmanager
     def read(cls, folder: Path) -> Iterator[Self]:
         """As it is now; empty where there is none yet."""
-        path = folder / CATALOG
+        path = folder / CATALOG_FILE
         connection = open_reader(path) if path.exists() else None
         try:
             if connection is None or not connection.execute("PRAGMA user_version").fetchone()[0]:
@@ -94,20 +94,20 @@ class Catalog:
 
     def parts(
         self, tenant: str | None = None, *, since: float = -math.inf, until: float = math.inf
-    ) -> list[Part]:
+    ) -> list[TablePart]:
         """Of a tenant, or of all, that may have executions which ended in this time; oldest first."""
-        of_tenant = "TRUE" if tenant is None else "tenant = ?3"
+        tenant_filter = "TRUE" if tenant is None else "tenant = ?3"
         values = (since, until) if tenant is None else (since, until, tenant)
-        return self.parts_where(f"until >= ?1 AND since <= ?2 AND {of_tenant}", *values)
+        return self.parts_where(f"until >= ?1 AND since <= ?2 AND {tenant_filter}", *values)
 
-    def parts_where(self, condition: str, *values: object) -> list[Part]:
+    def parts_where(self, condition: str, *values: object) -> list[TablePart]:
         """By a condition of our own."""
         found = self.connection.execute(f"SELECT part FROM parts WHERE {condition} ORDER BY since", values)  # noqa: S608
-        return [_part(row[0]) for row in found]
+        return [_decode_part(row[0]) for row in found]
 
-    def numbers_of(self, day: int) -> Numbers:
+    def numbers_of(self, day: int) -> ExecutionNumberSet:
         """Of the executions of all tenants that ended on a day, and are here."""
-        numbers = Numbers()
+        numbers = ExecutionNumberSet()
         for (encoded,) in self.connection.execute(
             "SELECT numbers FROM parts WHERE day = ? AND log = ''", (day,)
         ):
@@ -119,13 +119,14 @@ class Catalog:
         select = "SELECT day, sum(executions), total(number_sum) FROM parts WHERE log = '' GROUP BY day"
         return {day: (count, total) for day, count, total in self.connection.execute(select)}
 
-    def parts_with_numbers(self, day: int, after: str, limit: int) -> list[tuple[Part, bytes]]:
+    def parts_with_numbers(self, day: int, after: str, limit: int) -> list[tuple[TablePart, bytes]]:
         """Some of a day, in order of names, each with its encoded Numbers."""
         select = (
             "SELECT part, numbers FROM parts WHERE day = ? AND log = '' AND name > ? ORDER BY name LIMIT ?"
         )
         return [
-            (_part(part), numbers) for part, numbers in self.connection.execute(select, (day, after, limit))
+            (_decode_part(part), numbers)
+            for part, numbers in self.connection.execute(select, (day, after, limit))
         ]
 
     def workflows(self, tenant: str | None) -> list[tuple[str, str]]:
@@ -133,16 +134,18 @@ class Catalog:
         select = "SELECT tenant, workflow FROM workflows WHERE ?1 IS NULL OR tenant = ?1"
         return self.connection.execute(select, (tenant,)).fetchall()
 
-    def gaps(self) -> list[Gap]:
+    def gaps(self) -> list[DataGap]:
         """Oldest first."""
-        found = [Gap(*row) for row in self.connection.execute("SELECT * FROM gaps")]
-        found += [Gap(each.since, each.until, "damaged") for each in self.damages() if not each.is_mended]
+        found = [DataGap(*row) for row in self.connection.execute("SELECT * FROM gaps")]
+        found += [
+            DataGap(each.since, each.until, "damaged") for each in self.damages() if not each.is_repaired
+        ]
         return sorted(found, key=lambda gap: gap.since)
 
-    def damages(self) -> list[Damage]:
+    def damages(self) -> list[DamagedFile]:
         """Those of the last week, and those that are not mended."""
         found = self.connection.execute("SELECT * FROM damages ORDER BY at")
-        return [Damage(*row[:-1], bool(row[-1])) for row in found]  # type: ignore[call-arg]
+        return [DamagedFile(*row[:-1], bool(row[-1])) for row in found]  # type: ignore[call-arg]
 
     def size(self) -> int:
         """Bytes of all valid parts."""
@@ -179,10 +182,10 @@ class Catalog:
         """Of those that are kept."""
         return int(max(day_of(now - keep_s), self.value(DROPPED_BEFORE, -math.inf)))
 
-    def coverage(self, now: float, keep_s: float) -> Coverage:
+    def coverage(self, now: float, keep_s: float) -> TableCoverage:
         """See Coverage."""
         since = max(self.value(COVERED_SINCE, math.inf), day_of(now - keep_s) * DAY_S)
-        return Coverage(since, tuple(self.gaps()))
+        return TableCoverage(since, tuple(self.gaps()))
 
     def cluster_id(self) -> str:
         """Whose executions these are; "": nothing was taken over yet."""
@@ -190,15 +193,15 @@ class Catalog:
         return "" if found is None else str(found[0])
 
 
-class KeptCatalog(Catalog):
+class WritablePartCatalog(PartCatalog):
     """The writing side. What changes something is called within `changing`."""
 
     def __init__(self, folder: Path) -> None:
         """Raises StoreDamaged too."""
-        super().__init__(open_database(folder / CATALOG, _SCHEMA, version=_FORMAT))
+        super().__init__(open_database(folder / CATALOG_FILE, _SCHEMA, version=_FORMAT))
 
     @contextlib.contextmanager
-    def changing(self) -> Iterator[None]:
+    def transaction(self) -> Iterator[None]:
         """All of it, on disk, or nothing."""
         self.connection.execute("BEGIN IMMEDIATE")
         try:
@@ -216,12 +219,12 @@ class KeptCatalog(Catalog):
         """Record that other voters may have data that is missing here. Each request gets a new ID."""
         self.put(WANTS_COPIES, 1 + secrets.randbits(52))
 
-    def cover(self, since: float) -> None:
+    def extend_coverage(self, since: float) -> None:
         """See `coverage`."""
         if since < self.value(COVERED_SINCE, math.inf):
             self.put(COVERED_SINCE, since)
 
-    def add(self, part: Part, numbers: Numbers, workflows: Iterable[str], now: float) -> None:
+    def add(self, part: TablePart, numbers: ExecutionNumberSet, workflows: Iterable[str], now: float) -> None:
         """Its files are on disk."""
         where = (part.name, part.tenant, part.day, part.log, part.since, part.until)
         row = (*where, part.bytes, part.executions, part.number_sum, now, _encode(part), numbers.encoded())
@@ -231,19 +234,19 @@ class KeptCatalog(Catalog):
             [(part.tenant, workflow, 1 << 40 if part.log else part.day) for workflow in workflows],
         )
 
-    def retire(self, parts: Sequence[Part], now: float) -> None:
+    def retire(self, parts: Sequence[TablePart], now: float) -> None:
         """They count no more. Their files stay for those who are reading them."""
         self.connection.executemany("DELETE FROM parts WHERE name = ?", [(part.name,) for part in parts])
         self.connection.executemany(
             "INSERT INTO retired VALUES (?, ?)", [(now, _encode(each)) for each in parts]
         )
 
-    def retired(self, before: float = math.inf) -> list[tuple[int, Part]]:
+    def retired(self, before: float = math.inf) -> list[tuple[int, TablePart]]:
         """(row, part)."""
         found = self.connection.execute("SELECT rowid, part FROM retired WHERE at < ?", (before,))
-        return [(row, _part(encoded)) for row, encoded in found]
+        return [(row, _decode_part(encoded)) for row, encoded in found]
 
-    def add_gap(self, gap: Gap) -> None:
+    def add_gap(self, gap: DataGap) -> None:
         """Gaps of one kind that touch become one."""
         touching = "FROM gaps WHERE why = ?3 AND until >= ?1 - 60 AND since <= ?2 + 60"
         values = (gap.since, gap.until, gap.why)

@@ -17,18 +17,18 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta, Struct
 
 FOLDER: Final = "analytics"
-CATALOG: Final = Path("catalog.db")
+CATALOG_FILE: Final = Path("catalog.db")
 TABLES_FOLDER: Final = Path("tables")
-WORK: Final = Path("work")
-DAMAGED: Final = Path("damaged")
+WORK_FOLDER: Final = Path("work")
+QUARANTINE_FOLDER: Final = Path("damaged")
 
-_1970: Final = date(1970, 1, 1).toordinal()
+_EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 _PLAIN: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}", re.ASCII)
 
-Name = Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
+PartName = Annotated[str, Meta(pattern=r"\A[0-9a-f]{16}\Z")]
 
 
-class File(Struct, frozen=True):
+class PartFile(Struct, frozen=True):
     """`columns`: how many the table had when it was written."""
 
     table: Literal["executions", "steps", "waits"]
@@ -38,16 +38,16 @@ class File(Struct, frozen=True):
     columns: int
 
 
-class Part(Struct, frozen=True):
+class TablePart(Struct, frozen=True):
     """It belongs to the slices of its executions. A table without rows has no file."""
 
-    name: Name
+    name: PartName
     tenant: str
-    day: Annotated[int, Meta(ge=-_1970 + 1, le=date.max.toordinal() - _1970)]
+    day: Annotated[int, Meta(ge=-_EPOCH_ORDINAL + 1, le=date.max.toordinal() - _EPOCH_ORDINAL)]
     since: float  # the first end in it
     until: float  # the last
     number_sum: int  # of its executions: with their count it tells whether two nodes have the same
-    files: Annotated[tuple[File, ...], Meta(min_length=1, max_length=3)]
+    files: Annotated[tuple[PartFile, ...], Meta(min_length=1, max_length=3)]
     log: str = (
         ""  # the id of the imported log that it is of: then it may have any days, and stays as long as that
     )
@@ -84,7 +84,7 @@ def tenant_folder(tenant: str) -> Path:
 
 def day_text(day: int) -> str:
     """2026-12-30."""
-    return date.fromordinal(_1970 + day).isoformat()
+    return date.fromordinal(_EPOCH_ORDINAL + day).isoformat()
 
 
 def sha256_of(path: Path) -> str:
@@ -93,7 +93,7 @@ def sha256_of(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def is_sound(path: Path, file: File) -> bool:
+def is_file_intact(path: Path, file: PartFile) -> bool:
     """Is it there, byte for byte?"""
     try:
         return path.stat().st_size == file.bytes and sha256_of(path) == file.sha256

@@ -8,9 +8,8 @@ from typing import Annotated, Any, Final, get_args
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 
-from node.api.authentication import TENANT_NAME
+from node.api.auth.authentication import TENANT_NAME
 from node.api.openapi.schema import (
-    CHANGES,
     COUNT,
     COUNT_OR_NULL,
     CURSOR_QUERY,
@@ -19,42 +18,43 @@ from node.api.openapi.schema import (
     TEXT_OR_NULL,
     TIME,
     TIME_OR_NULL,
+    UPDATE_PROBLEMS,
     Json,
     object_of,
     query,
     ref,
 )
-from node.api.problems import invalid_value
-from node.api.render import range_object, time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.responses.problems import invalid_value
+from node.api.responses.render import range_object, time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.state.budgets import (
+from node.authorization.permissions import Permission
+from node.coordinator.state.cost.budgets import (
     PERIODS,
+    BudgetAction,
     BudgetKey,
-    Notice,
+    BudgetNotice,
+    BudgetTerms,
     Status,
-    Terms,
-    Then,
     budget_id,
     budget_key,
 )
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.usage import DAY_S
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import Forbidden, NotFound
-from node.features.cost.budgets.questions import (
-    DeleteBudget,
-    Found,
+from node.features.cost.budgets.queries import (
+    BudgetSnapshot,
+    BudgetSummary,
+    DeleteBudgetMutation,
     GetBudget,
     ListBudgets,
-    PutBudget,
-    Standing,
+    PutBudgetMutation,
 )
-from node.features.cost.budgets.spending import Forecast, billionths_of, days_of
-from node.features.cost.budgets.state import no_budget
-from node.features.cost.money import text_of
-from node.rights.permissions import Permission
-from thaiyyal.names import name_with, split_name
+from node.features.cost.budgets.spending import BudgetForecast, billionths_of, period_days
+from node.features.cost.budgets.state import budget_not_found_message
+from node.features.cost.money import format_fixed_point
+from thaiyyal.api.workflows.names import format_pinned_name, split_name
 
 __all__ = ["delete_budget", "get_budget", "list_budgets", "put_budget"]
 
@@ -70,7 +70,7 @@ class BudgetBody(Struct, frozen=True, forbid_unknown_fields=True):
     each of the two; it may say a version or a label, as `tell@3`. `except_priority`: this one and higher ones pass."""
 
     amount: Annotated[str, Meta(max_length=100)] | UnsetType = UNSET
-    then: Then | UnsetType = UNSET
+    then: BudgetAction | UnsetType = UNSET
     warn: Annotated[float, Meta(ge=0.01, lt=1)] | UnsetType | None = UNSET
     notify: Annotated[str, Meta(min_length=1, max_length=250)] | UnsetType | None = UNSET
     except_priority: Annotated[int, Meta(ge=1, le=9)] | UnsetType | None = UNSET
@@ -90,19 +90,19 @@ class BudgetBody(Struct, frozen=True, forbid_unknown_fields=True):
         CURSOR_QUERY,
     ),
     problems=(400, 409, 503),
-    thing="Some",
+    resource="Some",
 )
 async def list_budgets(call: Call) -> AnyReply:
     """The budgets, each with what it has spent and when it will be used up."""
     values, caller = call.query(), call.caller
-    limit, after = values.whole("limit", 100), budget_key(values.get("cursor", "")[:500])
-    is_of_all = values.flag("all_tenants")
-    tenant = values.get("tenant", "")[:100] or (None if is_of_all else caller.tenant)
+    limit, after = values.integer("limit", 100), budget_key(values.get("cursor", "")[:500])
+    all_tenants = values.flag("all_tenants")
+    tenant = values.get("tenant", "")[:100] or (None if all_tenants else caller.tenant)
     if tenant != caller.tenant and not caller.everywhere:
         text = f"{caller.subject} has a role in tenant {caller.tenant} alone"
         raise Forbidden(f"{text}; the budgets of other tenants need one that holds for all")
     call.check_level(COST_LEVEL, "budgets")
-    found = await call.ask(ListBudgets(tenant, after, limit + 1))
+    found = await call.call_leader(ListBudgets(tenant, after, limit + 1))
     items = [_budget_object(found, each) for each in found.standings[:limit]]
     cursor = items[-1]["id"] if len(found.standings) > limit else None
     return Reply(as_json({"items": items, "cursor": cursor}))
@@ -114,24 +114,24 @@ async def list_budgets(call: Call) -> AnyReply:
     Permission.READ,
     {200: "Budget"},
     problems=(400, 404, 409, 503),
-    thing="Some",
+    resource="Some",
 )
 async def get_budget(call: Call) -> AnyReply:
     """One budget: `shop:month`, `shop:day`, or of a workflow `shop:month:order`."""
-    return _reply(call, await call.ask(GetBudget(_key(call))))
+    return _reply(call, await call.call_leader(GetBudget(_key(call))))
 
 
-async def _terms_before(call: Call) -> dict[str, Any]:
-    found = await call.ask(GetBudget(_key(call)))
+async def _previous_terms(call: Call) -> dict[str, Any]:
+    found = await call.call_leader(GetBudget(_key(call)))
     terms = [asdict(each.budget.terms) for each in found.standings]
     return {name: value for each in terms for name, value in each.items() if value is not None}
 
 
-async def _named_before(call: Call) -> object:
+async def _previous_values_of_changed_fields(call: Call) -> object:
     """Whoever agrees would take what is left out for removed."""
     body = await call.read(BudgetBody)
     return {
-        name: was for name, was in (await _terms_before(call)).items() if getattr(body, name) is not UNSET
+        name: was for name, was in (await _previous_terms(call)).items() if getattr(body, name) is not UNSET
     }
 
 
@@ -141,9 +141,9 @@ async def _named_before(call: Call) -> object:
     Permission.CLUSTER_ADMIN,
     {200: "Budget"},
     body=BudgetBody,
-    problems=tuple(sorted({*CHANGES, 404, 409})),
+    problems=tuple(sorted({*UPDATE_PROBLEMS, 404, 409})),
     row="budgets id",
-    before=_named_before,
+    before=_previous_values_of_changed_fields,
 )
 async def put_budget(call: Call) -> AnyReply:
     """Set a budget, or change what is named of it.
@@ -156,10 +156,13 @@ async def put_budget(call: Call) -> AnyReply:
         raise invalid_value("amount", 'is a decimal text above 0 and below a billion, as "1000" or "12.50"')
     if named.get("notify"):
         try:
-            named["notify"] = name_with(*split_name(named["notify"]))
+            named["notify"] = format_pinned_name(*split_name(named["notify"]))
         except ValueError as error:
             raise invalid_value("notify", str(error)) from None
-    return _reply(call, await call.ask(PutBudget(key, Terms(**{"amount": "", **named}), list(named))))
+    return _reply(
+        call,
+        await call.call_leader(PutBudgetMutation(key, BudgetTerms(**{"amount": "", **named}), list(named))),
+    )
 
 
 @Route(
@@ -169,11 +172,11 @@ async def put_budget(call: Call) -> AnyReply:
     {204: None},
     problems=(400, 404, 409, 429, 503, 507),
     row="budgets id",
-    before=_terms_before,
+    before=_previous_terms,
 )
 async def delete_budget(call: Call) -> AnyReply:
     """Remove a budget; what it holds goes on."""
-    await call.ask(DeleteBudget(_key(call)))
+    await call.call_leader(DeleteBudgetMutation(_key(call)))
     return Reply(b"", status=204, content_type="")
 
 
@@ -189,17 +192,17 @@ def _key(call: Call) -> BudgetKey:
     return key
 
 
-def _reply(call: Call, found: Found) -> Reply:
+def _reply(call: Call, found: BudgetSnapshot) -> Reply:
     if not found.standings:  # it was removed while it was priced
-        raise NotFound(no_budget(_key(call)))
+        raise NotFound(budget_not_found_message(_key(call)))
     return Reply(as_json(_budget_object(found, found.standings[0])))
 
 
-def _budget_object(found: Found, standing: Standing) -> dict[str, Any]:
-    (tenant, workflow, period), budget = standing.key, standing.budget
-    days, going_on = days_of(period, found.now), standing.under_way
+def _budget_object(found: BudgetSnapshot, summary: BudgetSummary) -> dict[str, Any]:
+    (tenant, workflow, period), budget = summary.key, summary.budget
+    days, running = period_days(period, found.now), summary.running
     return {
-        "id": budget_id(standing.key),
+        "id": budget_id(summary.key),
         "tenant": tenant,
         "workflow": workflow or None,
         "period": period,
@@ -210,26 +213,26 @@ def _budget_object(found: Found, standing: Standing) -> dict[str, Any]:
         "changed_by": budget.changed_by,
         "since": time_text(days.start * DAY_S),
         "until": time_text(days.stop * DAY_S),
-        "spent": standing.spent if found.currency else None,
+        "spent": summary.spent if found.currency else None,
         "state": budget.status_at(found.now) if found.currency else "unpriced",
-        "held": standing.held,
-        "forecast": standing.forecast and _forecast_object(standing.forecast),
-        "under_way": going_on
-        and {"executions": going_on.executions, "expected_end": range_object(going_on.expected_end)},
+        "held": summary.held,
+        "forecast": summary.forecast and _forecast_object(summary.forecast),
+        "under_way": running
+        and {"executions": running.executions, "expected_end": range_object(running.expected_end)},
         "notices": [_notice_object(each) for each in budget.notices if found.now < budget.until],
     }
 
 
-def _forecast_object(forecast: Forecast) -> dict[str, Any]:
+def _forecast_object(forecast: BudgetForecast) -> dict[str, Any]:
     return {
         "since": time_text(forecast.since),
-        "per_day": text_of(int(forecast.per_day)),
-        "at_end": text_of(int(forecast.at_end)),
+        "per_day": format_fixed_point(int(forecast.per_day)),
+        "at_end": format_fixed_point(int(forecast.at_end)),
         "used_up_at": time_text(forecast.used_up_at) if forecast.used_up_at else None,
     }
 
 
-def _notice_object(notice: Notice) -> dict[str, Any]:
+def _notice_object(notice: BudgetNotice) -> dict[str, Any]:
     return {
         "what": notice.what,
         "at": time_text(notice.at),
@@ -238,25 +241,27 @@ def _notice_object(notice: Notice) -> dict[str, Any]:
     }
 
 
-def _told(schema: Json, description: str) -> Json:
+def _with_description(schema: Json, description: str) -> Json:
     return {**schema, "description": description}
 
 
 SCHEMAS: Final[dict[str, Json]] = {
     "BudgetForecast": object_of(
         {
-            "since": _told(
+            "since": _with_description(
                 TIME, "It is taken to go on as it has from then on: at most seven days and today."
             ),
-            "per_day": _told(TEXT, "Decimal text, as the next."),
-            "at_end": _told(TEXT, "What will be spent when the period ends, if nothing stops it."),
-            "used_up_at": _told(TIME_OR_NULL, "Null: not within the period, or it is already."),
+            "per_day": _with_description(TEXT, "Decimal text, as the next."),
+            "at_end": _with_description(
+                TEXT, "What will be spent when the period ends, if nothing stops it."
+            ),
+            "used_up_at": _with_description(TIME_OR_NULL, "Null: not within the period, or it is already."),
         }
     ),
     "BudgetUnderWay": object_of(
         {
-            "executions": _told(COUNT, "That no budget holds: they go on, and are charged."),
-            "expected_end": _told(
+            "executions": _with_description(COUNT, "That no budget holds: they go on, and are charged."),
+            "expected_end": _with_description(
                 {"anyOf": [ref("ExpectedTime"), {"type": "null"}]},
                 "Of the one that is expected to end last. Null: not all of them have an expected end.",
             ),
@@ -266,43 +271,45 @@ SCHEMAS: Final[dict[str, Json]] = {
         {
             "what": {"enum": ["warned", "used_up"]},
             "at": TIME,
-            "execution_id": _told(TEXT_OR_NULL, "Of `notify`, once it is started."),
-            "problem": _told(TEXT_OR_NULL, "Why that cannot be started; it is tried every 10 seconds."),
+            "execution_id": _with_description(TEXT_OR_NULL, "Of `notify`, once it is started."),
+            "problem": _with_description(
+                TEXT_OR_NULL, "Why that cannot be started; it is tried every 10 seconds."
+            ),
         }
     ),
     "Budget": object_of(
         {
             "id": TEXT,
             "tenant": TEXT,
-            "workflow": _told(TEXT_OR_NULL, "Null: all of the tenant."),
+            "workflow": _with_description(TEXT_OR_NULL, "Null: all of the tenant."),
             "period": {"enum": list(PERIODS)},
-            "amount": _told(TEXT, "Decimal text."),
-            "then": {"enum": list(get_args(Then))},
+            "amount": _with_description(TEXT, "Decimal text."),
+            "then": {"enum": list(get_args(BudgetAction))},
             "warn": {"type": ["number", "null"]},
             "notify": TEXT_OR_NULL,
             "except_priority": COUNT_OR_NULL,
-            "currency": _told(TEXT_OR_NULL, "Of the price list; null without one."),
+            "currency": _with_description(TEXT_OR_NULL, "Of the price list; null without one."),
             "revision": COUNT,
             "changed_at": TIME,
             "changed_by": TEXT,
-            "since": _told(TIME, "Of the period under way, in UTC, as the next."),
+            "since": _with_description(TIME, "Of the period under way, in UTC, as the next."),
             "until": TIME,
-            "spent": _told(TEXT_OR_NULL, "Decimal text; null without a price list."),
-            "state": _told(
+            "spent": _with_description(TEXT_OR_NULL, "Decimal text; null without a price list."),
+            "state": _with_description(
                 {"enum": [*get_args(Status), "unpriced"]},
                 "As the leader has found it, at most 10 seconds ago. `unpriced`: there is no price list, so nothing "
                 "is spent and nothing is stopped.",
             ),
-            "held": _told(COUNT, "Executions that it holds."),
-            "forecast": _told(
+            "held": _with_description(COUNT, "Executions that it holds."),
+            "forecast": _with_description(
                 {"anyOf": [ref("BudgetForecast"), {"type": "null"}]},
                 "Null until something was spent on two of the last seven days; of a day, before 03:00 UTC.",
             ),
-            "under_way": _told(
+            "under_way": _with_description(
                 {"anyOf": [ref("BudgetUnderWay"), {"type": "null"}]},
                 "Null unless it is warned or used up, and something is under way.",
             ),
-            "notices": _told({"type": "array", "items": ref("BudgetNotice")}, "Of this period."),
+            "notices": _with_description({"type": "array", "items": ref("BudgetNotice")}, "Of this period."),
         }
     ),
     "BudgetPage": object_of({"items": {"type": "array", "items": ref("Budget")}, "cursor": TEXT_OR_NULL}),

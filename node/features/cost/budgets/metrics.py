@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.telemetry.metrics import Group, Metric
+from node.telemetry.metrics import Metric, MetricGroup
 
 __all__ = ["BUDGET_METRICS"]
 
-BUDGET_METRICS: Final = Group(
+BUDGET_METRICS: Final = MetricGroup(
     "Budgets",
     (
         Metric(

@@ -7,16 +7,29 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.coordinator.run.gate import may_leave_budget
+from node.coordinator.run.lifecycle.admission import may_leave_budget
 from node.coordinator.run.transition import Transition
-from node.coordinator.state.budgets import Budget, BudgetKey, Notice, Status, Terms, budget_id
-from node.coordinator.state.commands import Command, Own, Told
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.moment import Moment
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.cost.budgets import (
+    Budget,
+    BudgetKey,
+    BudgetNotice,
+    BudgetTerms,
+    Status,
+    budget_id,
+)
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.coordinator.state.refusal import Refusal
 from node.tenants import key_of
 
-__all__ = ["DeleteBudget", "JudgeBudgets", "LetGoHeld", "NoteBudgetStart", "PutBudget"]
+__all__ = [
+    "DeleteBudget",
+    "PutBudget",
+    "RecordBudgetNotification",
+    "RecordBudgetVerdicts",
+    "ReleaseBlockedExecutions",
+]
 
 budgets_max: Final = 10_000
 """Of the cluster; then they are refused. It decides inside `apply`: another number is another rule."""
@@ -27,13 +40,13 @@ class PutBudget(Command, frozen=True, tag=385):
 
     feature_level = COST_LEVEL
     key: BudgetKey
-    terms: Terms
+    terms: BudgetTerms
     revision: int
     by: str
     takes_over: bool = False  # `by` becomes the owner of an unchanged budget. From feature level 20 on.
 
-    def apply(self, at: Moment) -> Budget:
-        rows, (tenant, workflow, _) = at.state.budgets, self.key
+    def apply(self, context: ApplyContext) -> Budget:
+        rows, (tenant, workflow, _) = context.state.budgets, self.key
         known = rows.get(self.key)
         if known is not None and known.terms == self.terms and not self.takes_over:
             return known
@@ -49,21 +62,21 @@ class PutBudget(Command, frozen=True, tag=385):
                 known,
                 terms=self.terms,
                 revision=known.revision + 1,
-                changed_at=at.now,
+                changed_at=context.now,
                 changed_by=self.by,
                 notices=notices,
             )
             return rows[self.key]
-        if workflow and key_of(tenant, workflow) not in at.state.workflows:
+        if workflow and key_of(tenant, workflow) not in context.state.workflows:
             raise Refusal("not_found", f"no workflow {workflow!r} is registered in tenant {tenant}")
         if len(rows) >= budgets_max:
             text = f"there are {budgets_max} budgets (limit: budgets_max); remove some"
             raise Refusal("overloaded", text, limit="budgets_max")
-        rows[self.key] = Budget(self.terms, 1, at.now, self.by)
+        rows[self.key] = Budget(self.terms, 1, context.now, self.by)
         return rows[self.key]
 
-    def told(self) -> Told:
-        return Told("putBudget", budget_id(self.key), of_cluster=True)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putBudget", budget_id(self.key), of_cluster=True)
 
 
 class DeleteBudget(Command, frozen=True, tag=386):
@@ -72,25 +85,25 @@ class DeleteBudget(Command, frozen=True, tag=386):
     feature_level = COST_LEVEL
     key: BudgetKey
 
-    def apply(self, at: Moment) -> None:
-        if at.state.budgets.drop(self.key) is None:
-            raise Refusal("not_found", no_budget(self.key))
+    def apply(self, context: ApplyContext) -> None:
+        if context.state.budgets.drop(self.key) is None:
+            raise Refusal("not_found", budget_not_found_message(self.key))
 
-    def told(self) -> Told:
-        return Told("deleteBudget", budget_id(self.key), of_cluster=True)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteBudget", budget_id(self.key), of_cluster=True)
 
 
-class Verdict(Struct, array_like=True, frozen=True):
+class BudgetVerdict(Struct, array_like=True, frozen=True):
     """How a budget of this `revision` stands in the period that ends at `until`. `notice`: of a status but `free`."""
 
     key: BudgetKey
     revision: int
     status: Status
     until: float
-    notice: Notice | None = None
+    notice: BudgetNotice | None = None
 
 
-def judged(budget: Budget, verdict: Verdict) -> Budget:
+def apply_verdict(budget: Budget, verdict: BudgetVerdict) -> Budget:
     """With the verdict. A threshold is told once in a period: after it, only a higher one is."""
     notices, new = budget.notices if budget.until == verdict.until else (), verdict.notice
     if new is not None and not any(
@@ -100,27 +113,27 @@ def judged(budget: Budget, verdict: Verdict) -> Budget:
     return replace(budget, status=verdict.status, until=verdict.until, notices=notices)
 
 
-class JudgeBudgets(Own, frozen=True, tag=387):
+class RecordBudgetVerdicts(InternalCommand, frozen=True, tag=387):
     """What the leader has found in the state of the time `as_of`. Answers the keys of the verdicts that count: not
     those about other terms or a period that is over, nor one that is older than the last."""
 
     feature_level = COST_LEVEL
     as_of: float
-    verdicts: list[Verdict]
+    verdicts: list[BudgetVerdict]
 
-    def apply(self, at: Moment) -> list[BudgetKey]:
-        rows, counted = at.state.budgets, []
+    def apply(self, context: ApplyContext) -> list[BudgetKey]:
+        rows, applied = context.state.budgets, []
         for verdict in self.verdicts:
             budget = rows.get(verdict.key)
-            if budget is None or budget.revision != verdict.revision or verdict.until <= at.now:
+            if budget is None or budget.revision != verdict.revision or verdict.until <= context.now:
                 continue
             if self.as_of >= max(budget.as_of, budget.changed_at):
-                rows[verdict.key] = replace(judged(budget, verdict), as_of=self.as_of)
-                counted.append(verdict.key)
-        return counted
+                rows[verdict.key] = replace(apply_verdict(budget, verdict), as_of=self.as_of)
+                applied.append(verdict.key)
+        return applied
 
 
-class NoteBudgetStart(Own, frozen=True, tag=388):
+class RecordBudgetNotification(InternalCommand, frozen=True, tag=388):
     """What has become of the start for the notice with this `id`: an execution, which stays, or a problem."""
 
     feature_level = COST_LEVEL
@@ -129,8 +142,8 @@ class NoteBudgetStart(Own, frozen=True, tag=388):
     execution_id: str
     problem: str
 
-    def apply(self, at: Moment) -> None:
-        if (budget := at.state.budgets.get(self.key)) is None:
+    def apply(self, context: ApplyContext) -> None:
+        if (budget := context.state.budgets.get(self.key)) is None:
             return
         notices = [
             replace(each, execution_id=self.execution_id, problem=self.problem)
@@ -138,10 +151,10 @@ class NoteBudgetStart(Own, frozen=True, tag=388):
             else each
             for each in budget.notices
         ]
-        at.state.budgets[self.key] = replace(budget, notices=tuple(notices))
+        context.state.budgets[self.key] = replace(budget, notices=tuple(notices))
 
 
-class LetGoHeld(Own, frozen=True, tag=389):
+class ReleaseBlockedExecutions(InternalCommand, frozen=True, tag=389):
     """These executions go on, in this order, unless something still holds them. Answers how many did."""
 
     feature_level = COST_LEVEL
@@ -158,6 +171,6 @@ class LetGoHeld(Own, frozen=True, tag=389):
         return count
 
 
-def no_budget(key: BudgetKey) -> str:
+def budget_not_found_message(key: BudgetKey) -> str:
     """What is said of one that is not there, or hidden."""
     return f"there is no budget {budget_id(key)}; `thaiyyal-node cost budgets` lists them"

@@ -4,15 +4,24 @@ from __future__ import annotations
 
 from typing import Final
 
-from node.api.openapi.schema import ADDITIONS, COUNT, TAGS, TEXT, TEXT_OR_NULL, TIME_OR_NULL, Json, object_of
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.openapi.schema import (
+    COUNT,
+    CREATE_PROBLEMS,
+    TAGS,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME_OR_NULL,
+    Json,
+    object_of,
+)
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.coordinator.state.levels import COST_LEVEL
-from node.features.cost.prices.questions import GetPrices, PricesView, SetPrices
-from node.features.cost.prices.reading import PricesBody, prices_object, read_prices
-from node.rights.permissions import Permission
+from node.authorization.permissions import Permission
+from node.coordinator.state.feature_levels import COST_LEVEL
+from node.features.cost.prices.parser import PricesBody, parse_prices, prices_object
+from node.features.cost.prices.queries import GetPrices, PricesView, SetPricesMutation
 
 __all__ = ["get_prices", "set_prices"]
 
@@ -22,12 +31,12 @@ async def get_prices(call: Call) -> AnyReply:
     """What an hour of a node costs, and a unit of a meter."""
     call.query()
     call.check_level(COST_LEVEL, "prices")
-    return _reply(await call.ask(GetPrices()))
+    return _reply(await call.call_leader(GetPrices()))
 
 
 async def _before(call: Call) -> object:
-    kept = (await call.ask(GetPrices())).kept
-    return prices_object(kept.prices) if kept.revision else None
+    price_list = (await call.call_leader(GetPrices())).kept
+    return prices_object(price_list.prices) if price_list.revision else None
 
 
 @Route(
@@ -36,27 +45,27 @@ async def _before(call: Call) -> object:
     Permission.CLUSTER_ADMIN,
     {200: "PriceList"},
     body=PricesBody,
-    problems=ADDITIONS,
+    problems=CREATE_PROBLEMS,
     before=_before,
 )
 async def set_prices(call: Call) -> AnyReply:
     """Replace the price list. Cost is worked out when it is asked for, so this holds for the past as well."""
     call.query()
-    prices = read_prices(await call.read(PricesBody))
+    prices = parse_prices(await call.read(PricesBody))
     call.check_level(COST_LEVEL, "prices")
-    return _reply(await call.ask(SetPrices(prices)))
+    return _reply(await call.call_leader(SetPricesMutation(prices)))
 
 
 def _reply(view: PricesView) -> Reply:
-    kept = view.kept
+    price_list = view.kept
     about = {
-        "revision": kept.revision,
-        "changed_at": time_text(kept.changed_at) if kept.revision else None,
-        "changed_by": kept.changed_by or None,
+        "revision": price_list.revision,
+        "changed_at": time_text(price_list.changed_at) if price_list.revision else None,
+        "changed_by": price_list.changed_by or None,
         "unpriced_nodes": view.unpriced,
         "unoffered_parts": view.unoffered,
     }
-    return Reply(as_json(prices_object(kept.prices) | about))
+    return Reply(as_json(prices_object(price_list.prices) | about))
 
 
 _FROM: Final[Json] = {**TEXT_OR_NULL, "format": "date", "description": "Null: from the beginning."}

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.moment import Moment
-from node.coordinator.state.prices import PRICES, THE_LIST, PriceList, Prices, price_list_of
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.cost.prices import PRICE_LIST_KEY, PRICES, PriceList, Prices, price_list_of
+from node.coordinator.state.feature_levels import COST_LEVEL
 
 __all__ = ["PRICES", "SetPrices"]
 
@@ -17,12 +17,14 @@ class SetPrices(Command, frozen=True, tag=381):
     prices: Prices
     by: str
 
-    def apply(self, at: Moment) -> PriceList:
-        known = price_list_of(at.state)
+    def apply(self, context: ApplyContext) -> PriceList:
+        known = price_list_of(context.state)
         if known.prices == self.prices:
             return known
-        made = PRICES.of(at.state)[THE_LIST] = PriceList(self.prices, known.revision + 1, at.now, self.by)
-        return made
+        updated = PRICES.of(context.state)[PRICE_LIST_KEY] = PriceList(
+            self.prices, known.revision + 1, context.now, self.by
+        )
+        return updated
 
-    def told(self) -> Told:
-        return Told("setPrices", "prices", of_cluster=True)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("setPrices", "prices", of_cluster=True)

@@ -11,31 +11,37 @@ import msgspec
 from msgspec.structs import replace
 
 from node.api.openapi.schema import COUNT, TAGS, TEXT, TEXT_OR_NULL, TIME, Json, object_of, query, ref
-from node.api.problems import invalid_query
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, StreamReply, as_json, header_lines
-from node.api.router import FOUND, Route
-from node.api.server import Call, Query
-from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.usage import DAY_S
+from node.api.responses.problems import invalid_query
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json, header_lines
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call, QueryParameters
+from node.api.shared.analytics import (
+    ANALYTICS_PROBLEMS,
+    FRESHNESS_PROPERTIES,
+    freshness_object,
+    query_analytics,
+    tenant_scope_of,
+)
+from node.authorization.permissions import Permission
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.feature_levels import COST_LEVEL
 from node.errors import Conflict
-from node.features.cost.calendar_days import day_in, day_text, month_in
-from node.features.cost.money import DIGITS, rounded, text_of
-from node.features.cost.pricing import HOUR_S, Line
+from node.features.cost.calendar_days import day_text, parse_day, parse_month
+from node.features.cost.money import DIGITS, format_fixed_point, round_preserving_sum
+from node.features.cost.pricing import HOUR_S, BillLine
 from node.features.cost.report import focus
-from node.features.cost.report.inquiries import SplitCharges
-from node.features.cost.report.questions import GetCost, GetCostLines, GetCostPeriod, Report, Scope
-from node.features.cost.report.sums import By, Sum, What, split
-from node.rights.permissions import Permission
+from node.features.cost.report.aggregation import CostGrouping, CostLineKind, CostReportLine, allocate_cost
+from node.features.cost.report.analytics_queries import SplitCharges
+from node.features.cost.report.queries import CostReport, CostScope, GetCost, GetCostLines, GetCostPeriod
 
 __all__ = ["export_cost", "get_cost"]
 
 T = TypeVar("T")
 
 _BY: Final = "workflow, tenant, day, day,workflow, tag:NAME, step or execution"
-_NAMED: Final = {"tag": "tag", "step": "step", "execution": "execution_id"}
-_ROWS_AT_ONCE: Final = 100
+_NAME_FIELDS: Final = {"tag": "tag", "step": "step", "execution": "execution_id"}
+_ROWS_PER_CHUNK: Final = 100
 _DAY: Final[Json] = {"type": "string", "format": "date"}
 _SCOPE: Final = (
     query(
@@ -72,8 +78,8 @@ _SCOPE: Final = (
             "Behind the point of `rounded`. Without, 2; or more for a total below 1.",
         ),
     ),
-    problems=(*PROBLEMS, 409),
-    thing=FOUND,
+    problems=(*ANALYTICS_PROBLEMS, 409),
+    resource=CHECKED_ON_LOOKUP,
 )
 async def get_cost(call: Call) -> AnyReply:
     """What steps have occupied and metered, times its price; the total is the same whatever it is summed by.
@@ -81,20 +87,24 @@ async def get_cost(call: Call) -> AnyReply:
     A caller of one tenant sees that tenant's lines. With a role for all: those of all tenants, and idle.
     """
     values = call.query()
-    (by, tag), scope, limit = _by(values), _scope(call, values), values.whole("limit", 100)
-    digits = values.whole("digits", -1)
+    (by, tag), scope, limit = (
+        _parse_grouping(values),
+        _parse_scope(call, values),
+        values.integer("limit", 100),
+    )
+    digits = values.integer("digits", -1)
     call.check_level(COST_LEVEL, "reports of cost")
-    written = await call.ask(GetCost(scope, by, limit))
-    report = msgspec.json.decode(written, type=Report)
+    text = await call.call_leader(GetCost(scope, by, limit))
+    report = msgspec.json.decode(text, type=CostReport)
     period, sums, tables = report.period, report.sums, None
     if report.charges:
-        inquiry = SplitCharges(report.charges, max(period.since, period.kept_since), by, tag, limit)
-        found = await asked(call, inquiry, all_tenants=scope.tenant != call.caller.tenant)
-        sums = split(report.totals.whole - report.totals.idle, found.value, by_tag=by == "tag") + sums
+        split_query = SplitCharges(report.charges, max(period.since, period.kept_since), by, tag, limit)
+        found = await query_analytics(call, split_query, all_tenants=scope.tenant != call.caller.tenant)
+        sums = allocate_cost(report.totals.whole - report.totals.idle, found.value, by_tag=by == "tag") + sums
         tables = freshness_object(found.freshness)
     sums.sort(key=lambda each: each.day or 0)
     digits = _digits_for(report.totals.whole) if digits < 0 else digits
-    shown = rounded([each.billionths for each in sums], digits)
+    shown = round_preserving_sum([each.billionths for each in sums], digits)
     document = {
         "by": values.get("by", by),
         "currency": period.currency or None,
@@ -102,8 +112,11 @@ async def get_cost(call: Call) -> AnyReply:
         "until": day_text(period.until),
         "kept_since": day_text(period.kept_since),
         "as_of": time_text(min(period.as_of, (period.until + 1) * DAY_S)),
-        "lines": [_line(each, by, text_of(units, digits)) for each, units in zip(sums, shown, strict=True)],
-        "total": _total(report, text_of(sum(shown), digits)),
+        "lines": [
+            _line(each, by, format_fixed_point(units, digits))
+            for each, units in zip(sums, shown, strict=True)
+        ],
+        "total": _total(report, format_fixed_point(sum(shown), digits)),
         "unpriced": _unpriced(report),
         "tables": tables,
     }
@@ -124,8 +137,8 @@ _FORMAT_ABOUT: Final = (
     parameters=(query("format", {"enum": list(focus.COLUMNS)}, _FORMAT_ABOUT), *_SCOPE),
     problems=(400, 409, 413, 429, 503),
     content="text/csv",
-    thing=FOUND,
-    is_told=True,
+    resource=CHECKED_ON_LOOKUP,
+    is_audited=True,
 )
 async def export_cost(call: Call) -> AnyReply:
     """The bill as CSV by FOCUS 1.0: a row for each day, workflow and thing that is paid for.
@@ -135,9 +148,9 @@ async def export_cost(call: Call) -> AnyReply:
     values = call.query()
     if (form := values.get("format", "focus")) not in focus.COLUMNS:
         raise invalid_query("format", f"must be focus-1.0 or focus, got {form[:50]!r}")
-    scope = _scope(call, values)
+    scope = _parse_scope(call, values)
     call.check_level(COST_LEVEL, "exports of cost")
-    period = await call.ask(GetCostPeriod(scope))
+    period = await call.call_leader(GetCostPeriod(scope))
     if not period.currency:
         raise Conflict("there is no price list, and so no bill; set one with `thaiyyal-node cost prices set`")
     if period.since < period.kept_since:
@@ -145,70 +158,72 @@ async def export_cost(call: Call) -> AnyReply:
         raise Conflict(f"{text} are not kept, so the bill would lack them; ask for the days since then")
     days = []  # all of them before the first byte: a file that has begun cannot be refused
     for day in range(period.since, min(period.until, int(period.as_of // DAY_S)) + 1):
-        currency, arrays = await call.ask(GetCostLines(replace(scope, since=day, until=day)))
+        currency, arrays = await call.call_leader(GetCostLines(replace(scope, since=day, until=day)))
         if currency != period.currency:
             raise Conflict("the currency of the price list has changed meanwhile; ask again")
         days.append(arrays)
     name = f"cost-{day_text(period.since)}-{day_text(period.until)}.csv"
     return StreamReply(
-        _file(days, focus.COLUMNS[form], str(call.node.facts().get("cluster_id", "")), period.currency),
+        _stream_csv(days, focus.COLUMNS[form], str(call.node.facts().get("cluster_id", "")), period.currency),
         content_type="text/csv; charset=utf-8",
         headers=header_lines({"Content-Disposition": f'attachment; filename="{name}"'}),
     )
 
 
-async def _file(
+async def _stream_csv(
     days: list[list[str]], columns: tuple[str, ...], cluster_id: str, currency: str
 ) -> AsyncIterator[bytes]:
-    yield focus.header_of(columns)
+    yield focus.format_header(columns)
     for arrays in days:
-        lines: list[Line] = []
+        lines: list[BillLine] = []
         for array in arrays:
-            lines += msgspec.json.decode(array, type=list[Line])
+            lines += msgspec.json.decode(array, type=list[BillLine])
             await asyncio.sleep(0)
-        lines.sort(key=focus.order)
-        for start in range(0, len(lines), _ROWS_AT_ONCE):
+        lines.sort(key=focus.sort_key)
+        for start in range(0, len(lines), _ROWS_PER_CHUNK):
             await asyncio.sleep(0)
-            yield focus.rows_of(
-                lines[start : start + _ROWS_AT_ONCE], columns, cluster_id=cluster_id, currency=currency
+            yield focus.format_rows(
+                lines[start : start + _ROWS_PER_CHUNK], columns, cluster_id=cluster_id, currency=currency
             )
 
 
-def _by(values: Query) -> tuple[By, str]:
+def _parse_grouping(values: QueryParameters) -> tuple[CostGrouping, str]:
     """With the name of the tag."""
-    written = values.get("by", "workflow")
-    by, colon, tag = written.partition(":")
+    text = values.get("by", "workflow")
+    by, colon, tag = text.partition(":")
     by = "day,workflow" if by == "workflow,day" else by
-    if by not in get_args(By) or not (0 < len(tag) <= 200 if by == "tag" else not colon):
-        raise invalid_query("by", f"must be {_BY}, got {written[:50]!r}")
-    return cast(By, by), tag
+    if by not in get_args(CostGrouping) or not (0 < len(tag) <= 200 if by == "tag" else not colon):
+        raise invalid_query("by", f"must be {_BY}, got {text[:50]!r}")
+    return cast(CostGrouping, by), tag
 
 
-def _scope(call: Call, values: Query) -> Scope:
+def _parse_scope(call: Call, values: QueryParameters) -> CostScope:
     """Raises ApiError, and Forbidden."""
     for one, other in (("month", "last"), ("month", "since"), ("month", "until"), ("last", "since")):
         if one in values and other in values:
             raise invalid_query(one, f"and `{other}` both say which days; give one of them")
-    since, until = _read(values, "since", day_in), _read(values, "until", day_in)
-    if (month := _read(values, "month", month_in)) is not None:
+    since, until = _read(values, "since", parse_day), _read(values, "until", parse_day)
+    if (month := _read(values, "month", parse_month)) is not None:
         since, until = month[0], month[-1]
     if since is not None and until is not None and since > until:
         raise invalid_query("since", "is after `until`")
     tenant, caller = values.get("tenant"), call.caller
     if tenant not in (None, caller.tenant):
-        whose(call, all_tenants=True)
-    days = _read(values, "last", _days_in) or 30
-    return Scope(since, until, days, tenant if caller.everywhere else caller.tenant, values.get("workflow"))
+        tenant_scope_of(call, all_tenants=True)
+    days = _read(values, "last", _parse_day_count) or 30
+    return CostScope(
+        since, until, days, tenant if caller.everywhere else caller.tenant, values.get("workflow")
+    )
 
 
-def _read(values: Query, name: str, read: Callable[[str], T]) -> T | None:
+def _read(values: QueryParameters, name: str, read: Callable[[str], T]) -> T | None:
     try:
         return read(values[name].strip()) if name in values else None
     except ValueError as error:
         raise invalid_query(name, str(error)) from None
 
 
-def _days_in(text: str) -> int:
+def _parse_day_count(text: str) -> int:
     found = re.fullmatch(r"([1-9][0-9]{0,3})d", text)
     if found is None:
         raise ValueError(
@@ -222,31 +237,31 @@ def _digits_for(total: int) -> int:
     return max(2, min(DIGITS, DIGITS + 3 - len(str(total)))) if total else 2
 
 
-def _line(each: Sum, by: By, shown: str) -> dict[str, Any]:
+def _line(each: CostReportLine, by: CostGrouping, shown: str) -> dict[str, Any]:
     about = {
         "what": each.what,
         "day": None if each.day is None else day_text(each.day),
         "tenant": each.tenant,
         "workflow_id": each.workflow,
-        _NAMED.get(by, ""): each.name,
+        _NAME_FIELDS.get(by, ""): each.name,
         "count": each.count,
     }
-    told = {name: value for name, value in about.items() if value is not None}
-    return told | {"amount": text_of(each.billionths), "rounded": shown}
+    fields = {name: value for name, value in about.items() if value is not None}
+    return fields | {"amount": format_fixed_point(each.billionths), "rounded": shown}
 
 
-def _total(report: Report, shown: str) -> dict[str, Any]:
+def _total(report: CostReport, shown: str) -> dict[str, Any]:
     totals = report.totals
     return {
-        "amount": text_of(totals.whole),
+        "amount": format_fixed_point(totals.whole),
         "rounded": shown,
-        "idle": text_of(totals.idle) if report.has_idle else None,
-        "lost": text_of(totals.lost),
-        "meters": text_of(totals.meters),
+        "idle": format_fixed_point(totals.idle) if report.has_idle else None,
+        "lost": format_fixed_point(totals.lost),
+        "meters": format_fixed_point(totals.meters),
     }
 
 
-def _unpriced(report: Report) -> dict[str, Any]:
+def _unpriced(report: CostReport) -> dict[str, Any]:
     nodes = [
         {"labels": msgspec.Raw(labels.encode()), "hours": seconds / HOUR_S}
         for labels, seconds in report.unpriced_nodes
@@ -269,7 +284,7 @@ SCHEMAS: Final[dict[str, Json]] = {
     "CostLine": object_of(
         {
             "what": {
-                "enum": list(get_args(What)),
+                "enum": list(get_args(CostLineKind)),
                 "description": "`rest`: those beyond the limit. `not_in_tables`: of executions that have not ended, "
                 "or that the tables of analytics lack.",
             },
@@ -316,7 +331,7 @@ SCHEMAS: Final[dict[str, Json]] = {
                 }
             ),
             "tables": {
-                **object_of(FRESH),
+                **object_of(FRESHNESS_PROPERTIES),
                 "type": ["object", "null"],
                 "description": "How fresh the tables were that have split the amounts; null: none were asked.",
             },

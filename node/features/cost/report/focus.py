@@ -14,10 +14,10 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Final
 
-from node.features.cost.calendar_days import day_text, month_around
-from node.features.cost.money import ONE, text_of
-from node.features.cost.pricing import HOUR_S, Line
-from workflow.resources import CPU, MEMORY, SLOTS
+from node.features.cost.calendar_days import day_text, month_containing
+from node.features.cost.money import BILLIONTHS_PER_UNIT, format_fixed_point
+from node.features.cost.pricing import HOUR_S, BillLine
+from node.language.policies.resources import CPU, MEMORY, SLOTS
 
 PRODUCT: Final = "Thaiyyal Node"
 _STANDARD_COLUMNS: Final = (
@@ -43,7 +43,7 @@ COLUMNS: Final = {
 }
 """The columns of each export format."""
 
-_SAME: Final = {
+_CONSTANT_VALUES: Final = {
     **dict.fromkeys(("BillingAccountName", "ServiceName", "ProviderName", "PublisherName"), PRODUCT),
     **dict.fromkeys(("InvoiceIssuerName", "Provider", "Publisher", "InvoiceIssuer"), PRODUCT),
     **dict.fromkeys(("ChargeCategory", "ChargeType"), "Usage"),
@@ -54,13 +54,13 @@ _SAME: Final = {
 _UNITS: Final = {CPU: "Core-Hours", MEMORY: "GiB-Hours", SLOTS: "Slot-Hours"}
 _FORMULA: Final = re.compile(r"(^|[;\t\r\n])(?=[\s\"]*[=+\-@＝＋－＠])")
 """Where a spreadsheet would begin one: behind `;` too, at which those of half the world split a line."""
-_OF_USERS: Final = (
+_USER_CONTROLLED_COLUMNS: Final = (
     *("SubAccountId", "SubAccountName", "ResourceId", "ResourceName", "ChargeDescription"),
     *("SkuId", "SkuPriceId", "x_NodeClass"),
 )
 
 
-def order(line: Line) -> tuple[object, ...]:
+def sort_key(line: BillLine) -> tuple[object, ...]:
     """Of the rows of a day."""
     return (
         line.is_idle,
@@ -74,19 +74,27 @@ def order(line: Line) -> tuple[object, ...]:
     )
 
 
-def header_of(columns: Sequence[str]) -> bytes:
+def format_header(columns: Sequence[str]) -> bytes:
     """Return the first line of the file."""
     return (",".join(columns) + "\r\n").encode()
 
 
-def rows_of(lines: Iterable[Line], columns: Sequence[str], *, cluster_id: str, currency: str) -> bytes:
+def format_rows(
+    lines: Iterable[BillLine], columns: Sequence[str], *, cluster_id: str, currency: str
+) -> bytes:
     """Without the header."""
     text = io.StringIO()
     writer = csv.writer(text)
-    same = _SAME | {"BillingAccountId": f"cluster/{cluster_id}", "BillingCurrency": currency}
+    constants = _CONSTANT_VALUES | {"BillingAccountId": f"cluster/{cluster_id}", "BillingCurrency": currency}
     for line in lines:
-        row = same | _when(line.day) | _who(line) | _what(line) | _how_much(line)
-        for name in _OF_USERS:
+        row = (
+            constants
+            | _period_columns(line.day)
+            | _owner_columns(line)
+            | _sku_columns(line)
+            | _cost_columns(line)
+        )
+        for name in _USER_CONTROLLED_COLUMNS:
             row[name] = _FORMULA.sub(r"\1'", row.get(name, ""))
         row["ResourceID"] = row["ResourceId"]
         writer.writerow([row.get(name, "") for name in columns])
@@ -94,8 +102,8 @@ def rows_of(lines: Iterable[Line], columns: Sequence[str], *, cluster_id: str, c
 
 
 @lru_cache(maxsize=1)
-def _when(day: int) -> dict[str, str]:
-    month = month_around(day)
+def _period_columns(day: int) -> dict[str, str]:
+    month = month_containing(day)
     days = {
         "BillingPeriodStart": month.start,
         "BillingPeriodEnd": month.stop,
@@ -105,7 +113,7 @@ def _when(day: int) -> dict[str, str]:
     return {name: f"{day_text(each)}T00:00:00Z" for name, each in days.items()}
 
 
-def _who(line: Line) -> dict[str, str]:
+def _owner_columns(line: BillLine) -> dict[str, str]:
     if line.is_idle:
         return {"x_Use": "idle"}
     row = {"x_Use": "lost" if line.is_lost else "used"}
@@ -117,25 +125,25 @@ def _who(line: Line) -> dict[str, str]:
     return row
 
 
-def _what(line: Line) -> dict[str, str]:
+def _sku_columns(line: BillLine) -> dict[str, str]:
     if line.is_meter:
-        sku, says = f"meter/{line.what}", f"Metered {line.what}"
+        sku, description = f"meter/{line.what}", f"Metered {line.what}"
     else:
         sku = f"node/{line.kind}/{line.what}/{line.counted}"
         how = "Idle" if line.is_idle else "Lost attempts'" if line.is_lost else "Occupied"
         of = f"nodes of class {line.kind}" if line.kind else "nodes without a class"
-        says = f"{how} {line.what} of {of}" + (", by slots" if line.counted == SLOTS else "")
+        description = f"{how} {line.what} of {of}" + (", by slots" if line.counted == SLOTS else "")
     return {
         "SkuId": sku,
         "SkuPriceId": f"{sku}/{day_text(line.day)}",  # a pool's price for a unit is that of one day
-        "ChargeDescription": says,
+        "ChargeDescription": description,
         "ServiceCategory": "Other" if line.is_meter else "Compute",
         "x_NodeClass": line.kind,
         "x_Priced": "true" if line.is_priced else "false",
     }
 
 
-def _how_much(line: Line) -> dict[str, str]:
+def _cost_columns(line: BillLine) -> dict[str, str]:
     """A unit's price times the quantity is the cost, as far as their digits go."""
     if line.is_meter:
         quantity, unit = line.quantity, "Units"
@@ -145,17 +153,20 @@ def _how_much(line: Line) -> dict[str, str]:
     priced, priced_unit = (quantity, unit) if quantity else (1.0, "Units")
     return {
         **dict.fromkeys(
-            ("BilledCost", "EffectiveCost", "ListCost", "ContractedCost"), text_of(line.billionths)
+            ("BilledCost", "EffectiveCost", "ListCost", "ContractedCost"), format_fixed_point(line.billionths)
         ),
-        **dict.fromkeys(("ListUnitPrice", "ContractedUnitPrice"), _plain(line.billionths / ONE / priced)),
-        "ConsumedQuantity": _plain(quantity),
+        **dict.fromkeys(
+            ("ListUnitPrice", "ContractedUnitPrice"),
+            _format_decimal(line.billionths / BILLIONTHS_PER_UNIT / priced),
+        ),
+        "ConsumedQuantity": _format_decimal(quantity),
         "ConsumedUnit": unit,
-        "PricingQuantity": _plain(priced),
+        "PricingQuantity": _format_decimal(priced),
         "PricingUnit": priced_unit,
     }
 
 
-def _plain(number: float) -> str:
+def _format_decimal(number: float) -> str:
     """With a point, by which readers know a decimal, and without an exponent."""
     text = f"{Decimal(f'{number:.15g}'):f}"
     return text if "." in text else f"{text}.0"

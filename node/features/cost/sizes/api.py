@@ -5,20 +5,26 @@ from __future__ import annotations
 from typing import Any, Final, get_args
 
 from node.api.openapi.schema import COUNT, COUNT_OR_NULL, TEXT, TEXT_OR_NULL, TIME, Json, object_of, query
-from node.api.render import time_text
-from node.api.replies import AnyReply, Reply, as_json
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
 from node.api.router import Route
 from node.api.server import Call
-from node.api.tables import FRESH, PROBLEMS, asked, freshness_object, whose
-from node.coordinator.state.levels import COST_LEVEL
-from node.coordinator.state.usage import DAY_S
+from node.api.shared.analytics import (
+    ANALYTICS_PROBLEMS,
+    FRESHNESS_PROPERTIES,
+    freshness_object,
+    query_analytics,
+    tenant_scope_of,
+)
+from node.authorization.permissions import Permission
+from node.coordinator.state.cost.usage import DAY_S
+from node.coordinator.state.feature_levels import COST_LEVEL
+from node.features.cost.right_sizing import advice as steps
+from node.features.cost.right_sizing.measurement import MeasuredStepUsage, UsageDistribution
 from node.features.cost.sizes import nodes
-from node.features.cost.sizes.inquiries import Load, MeasureLoad, MeasureSteps
-from node.features.cost.sizes.questions import GetPools, ListAskedSizes
-from node.rights.permissions import Permission
-from node.sizing import advice as steps
-from node.sizing.needs import Needs, Spread
-from workflow.resources import NODES
+from node.features.cost.sizes.analytics_queries import MeasureLoad, MeasureSteps, NodeClassLoad
+from node.features.cost.sizes.queries import GetNodeClassPools, ListRequestedSizes
+from node.language.policies.resources import NODES
 
 __all__ = ["get_node_sizes", "get_step_sizes"]
 
@@ -29,19 +35,19 @@ __all__ = ["get_node_sizes", "get_step_sizes"]
     Permission.READ,
     {200: "CostSizes"},
     parameters=(query("workflow", TEXT, "Only this one; all that are registered without."),),
-    problems=(*PROBLEMS, 404, 409),
-    thing="Some",
+    problems=(*ANALYTICS_PROBLEMS, 404, 409),
+    resource="Some",
 )
 async def get_step_sizes(call: Call) -> AnyReply:
     """What each step of the current versions asks for, what its attempts of 14 days have needed, and why."""
     workflow = call.query().get("workflow")
     call.check_level(COST_LEVEL, "sizes")
-    listed = await call.ask(ListAskedSizes(workflow))
+    listed = await call.call_leader(ListRequestedSizes(workflow))
     since = listed.now - steps.DAYS * DAY_S
-    found = await asked(call, MeasureSteps([each.wanted for each in listed.steps], since))
+    found = await query_analytics(call, MeasureSteps([each.selector for each in listed.steps], since))
     shown = [_step_object(*each) for each in zip(listed.steps, found.value, strict=True)]
-    answer = {"since": time_text(since), "steps": shown, "left_out": listed.left_out}
-    return Reply(as_json(answer | freshness_object(found.freshness)))
+    body = {"since": time_text(since), "steps": shown, "left_out": listed.left_out}
+    return Reply(as_json(body | freshness_object(found.freshness)))
 
 
 @Route(
@@ -49,30 +55,33 @@ async def get_step_sizes(call: Call) -> AnyReply:
     "getCostNodeSizes",
     Permission.CLUSTER,
     {200: "CostNodeSizes"},
-    problems=(*PROBLEMS, 403, 409),
+    problems=(*ANALYTICS_PROBLEMS, 403, 409),
 )
 async def get_node_sizes(call: Call) -> AnyReply:
     """How busy the nodes of each kind were in 14 days, and how many would do at the same waiting time."""
     call.query()
-    whose(call, all_tenants=True)
+    tenant_scope_of(call, all_tenants=True)
     call.check_level(COST_LEVEL, "sizes")
-    there = await call.ask(GetPools())
-    has = {kind: pool.smallest for kind, pool in there.pools.items()}
-    found = await asked(call, MeasureLoad(has, there.since), all_tenants=True)
-    kinds = [_kind_object(kind, there.pools[kind], found.value.get(kind, Load())) for kind in sorted(has)]
+    snapshot = await call.call_leader(GetNodeClassPools())
+    capacities = {kind: pool.smallest for kind, pool in snapshot.pools.items()}
+    found = await query_analytics(call, MeasureLoad(capacities, snapshot.since), all_tenants=True)
+    kinds = [
+        _kind_object(kind, snapshot.pools[kind], found.value.get(kind, NodeClassLoad()))
+        for kind in sorted(capacities)
+    ]
     return Reply(
-        as_json({"since": time_text(there.since), "kinds": kinds} | freshness_object(found.freshness))
+        as_json({"since": time_text(snapshot.since), "kinds": kinds} | freshness_object(found.freshness))
     )
 
 
-def _step_object(step: steps.Asked, needs: Needs) -> dict[str, Any]:
-    advice = steps.advice_for(step, needs)
+def _step_object(step: steps.StepResourceRequest, needs: MeasuredStepUsage) -> dict[str, Any]:
+    advice = steps.advise_step_size(step, needs)
     is_advised = advice.verdict not in ("too_few", "not_measured")
     return {
         "workflow": step.workflow,
         "version": step.version,
         "step": step.step,
-        "asks": step.resources and steps.written(step.resources),
+        "asks": step.resources and steps.resources_to_policy(step.resources),
         "attempts": needs.memory.attempts,
         "attempts_lacking": steps.ATTEMPTS_MIN - needs.memory.attempts if advice.verdict == "too_few" else 0,
         "out_of_memory": needs.out_of_memory,
@@ -80,19 +89,19 @@ def _step_object(step: steps.Asked, needs: Needs) -> dict[str, Any]:
         "cpu": _need_object(needs.cpu, 3) if is_advised else None,
         "memory_bytes": _need_object(needs.memory, None) if is_advised else None,
         "verdict": advice.verdict,
-        "resources": advice.resources and steps.written(advice.resources),
-        "line": advice.resources and steps.line_of(advice.resources),
+        "resources": advice.resources and steps.resources_to_policy(advice.resources),
+        "line": advice.resources and steps.format_policy_line(advice.resources),
         "why": advice.why,
     }
 
 
-def _need_object(spread: Spread, digits: int | None) -> dict[str, Any]:
-    p99, highest = round(spread.percentile, digits), round(spread.highest, digits)
-    return {"p99": p99, "is_more": spread.is_more, "highest": highest}
+def _need_object(distribution: UsageDistribution, digits: int | None) -> dict[str, Any]:
+    p99, highest = round(distribution.percentile, digits), round(distribution.highest, digits)
+    return {"p99": p99, "is_more": distribution.is_more, "highest": highest}
 
 
-def _kind_object(kind: str, pool: nodes.Pool, load: Load) -> dict[str, Any]:
-    advice = nodes.advice_for(pool, load)
+def _kind_object(kind: str, pool: nodes.NodeClassPool, load: NodeClassLoad) -> dict[str, Any]:
+    advice = nodes.advise_pool_size(pool, load)
     return {
         "kind": kind,
         "nodes": len(pool.nodes),
@@ -137,7 +146,7 @@ _STEP: Final = object_of(
         "throttled": {**COUNT, "description": "Attempts that used all of their processors."},
         "cpu": _or_null(_NEED, "In processors."),
         "memory_bytes": _or_null(_NEED, "Without `resources`: of a runner that it shares."),
-        "verdict": {"enum": list(get_args(steps.Verdict))},
+        "verdict": {"enum": list(get_args(steps.StepSizeVerdict))},
         "resources": _or_null(_RESOURCES, "What is advised."),
         "line": {**TEXT_OR_NULL, "description": "The same, to be pasted into its policy."},
         "why": _WHY,
@@ -153,7 +162,7 @@ _KIND: Final = object_of(
         "attempts": COUNT,
         "filled": _number("Nodes: 99.9 % of the work was done while no more were filled."),
         "filled_peak": _number("Nodes that the busiest second filled."),
-        "verdict": {"enum": list(get_args(nodes.Verdict))},
+        "verdict": {"enum": list(get_args(nodes.PoolSizeVerdict))},
         "would_do": COUNT_OR_NULL,
         "why": _WHY,
     }
@@ -164,8 +173,10 @@ SCHEMAS: Final[dict[str, Json]] = {
             "since": TIME,
             "steps": {"type": "array", "items": _STEP},
             "left_out": {**COUNT, "description": "Steps above the 2,000 of an answer; ask by workflow."},
-            **FRESH,
+            **FRESHNESS_PROPERTIES,
         }
     ),
-    "CostNodeSizes": object_of({"since": TIME, "kinds": {"type": "array", "items": _KIND}, **FRESH}),
+    "CostNodeSizes": object_of(
+        {"since": TIME, "kinds": {"type": "array", "items": _KIND}, **FRESHNESS_PROPERTIES}
+    ),
 }

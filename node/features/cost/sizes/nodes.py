@@ -12,20 +12,20 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
-from node.coordinator.state.usage import Quantities
-from node.features.cost.sizes.inquiries import WORK_COVERED, Load
-from node.sizing.advice import ATTEMPTS_MIN, HEADROOM
-from workflow.resources import CPU, SLOTS
+from node.coordinator.state.cost.usage import Quantities
+from node.features.cost.right_sizing.advice import ATTEMPTS_MIN, HEADROOM
+from node.features.cost.sizes.analytics_queries import WORK_COVERED, NodeClassLoad
+from node.language.policies.resources import CPU, SLOTS
 
-_SEEN_MIN: Final = 0.9
+_COVERAGE_MIN: Final = 0.9
 """Of what the usage rows say was occupied: with less in the tables, peaks may be missing."""
 _WEEK_DAYS: Final = 8
 """So many days of the calendar have a whole week."""
 
-Verdict = Literal["keep", "fewer", "too_few", "incomplete"]
+PoolSizeVerdict = Literal["keep", "fewer", "too_few", "incomplete"]
 
 
-class Node(Struct, array_like=True, frozen=True):
+class SizingNode(Struct, array_like=True, frozen=True):
     """A member that is up. `has`: slots and what it offers, none of it 0. `takes`: its queues and labels, as a text."""
 
     id: str
@@ -34,10 +34,10 @@ class Node(Struct, array_like=True, frozen=True):
     takes: str = ""
 
 
-class Pool(Struct, array_like=True):
+class NodeClassPool(Struct, array_like=True):
     """The nodes of one kind, and over the period what they offered and what of it was occupied."""
 
-    nodes: list[Node] = []
+    nodes: list[SizingNode] = []
     days: int = 0  # on which any were up
     offered: Quantities = {}
     occupied: Quantities = {}
@@ -53,58 +53,64 @@ class Pool(Struct, array_like=True):
     @property
     def busy(self) -> float:
         """The share of the slots, and that of whatever else was the most reserved."""
-        shares = {name: self.occupied.get(name, 0.0) / there for name, there in self.offered.items() if there}
+        shares = {
+            name: self.occupied.get(name, 0.0) / offered for name, offered in self.offered.items() if offered
+        }
         return min(1.0, shares.pop(SLOTS, 0.0) + max(shares.values(), default=0.0))
 
 
-class Advice(Struct, frozen=True):
+class PoolSizeAdvice(Struct, frozen=True):
     """`nodes`: None where there is none to give. `why`: sentences."""
 
-    verdict: Verdict
+    verdict: PoolSizeVerdict
     why: list[str]
     nodes: int | None = None
 
 
-def advice_for(pool: Pool, load: Load) -> Advice:
+def advise_pool_size(pool: NodeClassPool, load: NodeClassLoad) -> PoolSizeAdvice:
     """`load`: measured in nodes of `pool.smallest`."""
     if load.attempts < ATTEMPTS_MIN and pool.days < _WEEK_DAYS:
         lacking = ATTEMPTS_MIN - load.attempts
-        return Advice(
+        return PoolSizeAdvice(
             "too_few",
             [f"{load.attempts} of {ATTEMPTS_MIN} attempts in less than a week: {lacking} are lacking"],
         )
-    if (seen := _seen(pool, load)) < _SEEN_MIN:
+    if (seen := _table_coverage(pool, load)) < _COVERAGE_MIN:
         text = f"the tables show {math.floor(100 * seen)} % of what was occupied, and may lack the peaks"
-        return Advice(
+        return PoolSizeAdvice(
             "incomplete", [f"{text}: they have only executions that have ended, and that you may read"]
         )
     working = [node for node in pool.nodes if node.has]
     voters = sum(node.is_voter for node in pool.nodes)
     only_voting = sum(node.is_voter and not node.has for node in pool.nodes)
-    for_work = max(math.ceil(HEADROOM * load.usual), _for_largest(pool, load), 1) if load.attempts else 0
+    for_work = (
+        max(math.ceil(HEADROOM * load.usual), _nodes_for_largest_attempt(pool, load), 1)
+        if load.attempts
+        else 0
+    )
     count = min(len(pool.nodes), max(min(for_work, len(working)) + only_voting, voters))
     why = ["nothing has run on them"]
     if load.attempts:
-        filled = f"{100 * WORK_COVERED:g} % of the work was done while it filled at most {_nodes(load.usual)}"
-        why = [f"{filled}; the busiest second filled {_nodes(load.peak)}"]
+        filled = f"{100 * WORK_COVERED:g} % of the work was done while it filled at most {_format_nodes(load.usual)}"
+        why = [f"{filled}; the busiest second filled {_format_nodes(load.peak)}"]
     if count == len(pool.nodes):
-        return Advice("keep", [*why, *_of_voters(voters, for_work)], count)
-    why += _of_voters(voters, for_work)
+        return PoolSizeAdvice("keep", [*why, *_voter_notes(voters, for_work)], count)
+    why += _voter_notes(voters, for_work)
     if len({(node.takes, *sorted(node.has.items())) for node in working}) > 1:
-        why.append(_of_unlike(pool, load))
+        why.append(_mixed_pool_note(pool, load))
     if pool.days < _WEEK_DAYS:
         why.append(
             f"this is of {pool.days} day{'s' * (pool.days != 1)} at most: other days may have higher peaks"
         )
-    return Advice("fewer", why, count)
+    return PoolSizeAdvice("fewer", why, count)
 
 
-def _seen(pool: Pool, load: Load) -> float:
+def _table_coverage(pool: NodeClassPool, load: NodeClassLoad) -> float:
     shown = ((load.slot_s, pool.occupied.get(SLOTS, 0.0)), (load.cpu_s, pool.occupied.get(CPU, 0.0)))
     return min((seen / occupied for seen, occupied in shown if occupied >= 1.0), default=1.0)
 
 
-def _for_largest(pool: Pool, load: Load) -> int:
+def _nodes_for_largest_attempt(pool: NodeClassPool, load: NodeClassLoad) -> int:
     """However rarely it runs. One that is larger than the smallest node counts as several of these."""
     has = pool.smallest
     return max(
@@ -112,13 +118,13 @@ def _for_largest(pool: Pool, load: Load) -> int:
     )
 
 
-def _of_voters(voters: int, for_work: int) -> list[str]:
+def _voter_notes(voters: int, for_work: int) -> list[str]:
     return (
         [f"{voters} of them vote, and stay" if voters > 1 else "the voter stays"] if voters > for_work else []
     )
 
 
-def _of_unlike(pool: Pool, load: Load) -> str:
+def _mixed_pool_note(pool: NodeClassPool, load: NodeClassLoad) -> str:
     text = (
         "they differ in size, queues or labels, and all count as the smallest: keep those that steps require"
     )
@@ -132,6 +138,6 @@ def _of_unlike(pool: Pool, load: Load) -> str:
     return text
 
 
-def _nodes(filled: float) -> str:
+def _format_nodes(filled: float) -> str:
     tenths = math.ceil(round(10 * filled, 3)) / 10
     return f"{tenths:g} node{'s' * (tenths != 1)}"

@@ -18,35 +18,40 @@ from node.api.openapi.schema import (
     object_of,
     ref,
 )
-from node.api.render import time_or_null
-from node.coordinator.state.regions import Outcome, Phase
-from node.features.regions.draining import DrainView
-from node.features.regions.drills.viewing import DrillView
-from node.features.regions.overview.picture import Picture, Row, Seen, Status
+from node.api.responses.render import time_or_null
+from node.coordinator.state.cluster.regions import DrillOutcome, DrillPhase
+from node.features.regions.drain_status import RegionDrainView
+from node.features.regions.drills.views import DrillView
+from node.features.regions.overview.summary import (
+    RegionObservations,
+    RegionsOverview,
+    RegionStatus,
+    RegionSummary,
+)
 
 _DRILL_TIMES: Final = ("asked_at", "silent_at", "until", "returned_at", "ended_at")
 
 
-def regions_object(picture: Picture, seen: Seen) -> dict[str, Any]:
+def regions_object(overview: RegionsOverview, observed: RegionObservations) -> dict[str, Any]:
     """Without who answers, and when."""
-    has_regions = bool(picture.rows)
-    order = [row.name for row in picture.rows]
+    has_regions = bool(overview.rows)
+    order = [row.name for row in overview.rows]
     return {
-        "regions": [_region(row, order) for row in picture.rows],
-        "leader_id": seen.leader_id,
-        "silent": seen.is_silent,
-        "survives_any_loss": picture.survives_any_loss,
-        "fatal": picture.fatal,
-        "verdict": picture.verdict,
-        "missing": picture.missing,
-        "warnings": picture.warnings,
-        "plans": picture.plans,
-        "commit_ms": _ms(seen.commit_s) if has_regions and seen.commit_s else None,
-        "drills": [drill_object(drill) for drill in seen.drills],
+        "regions": [_region(row, order) for row in overview.rows],
+        "leader_id": observed.leader_id,
+        "silent": observed.is_silent,
+        "survives_any_loss": overview.survives_any_loss,
+        "fatal": overview.fatal,
+        "verdict": overview.verdict,
+        "missing": overview.missing,
+        "warnings": overview.warnings,
+        "plans": overview.plans,
+        "commit_ms": _ms(observed.commit_s) if has_regions and observed.commit_s else None,
+        "drills": [drill_object(drill) for drill in observed.drills],
     }
 
 
-def _region(row: Row, order: list[str]) -> dict[str, Any]:
+def _region(row: RegionSummary, order: list[str]) -> dict[str, Any]:
     document = row._asdict()
     trips = document.pop("round_trips_s")
     return document | {
@@ -60,7 +65,7 @@ def _ms(seconds: float) -> float:
     return round(seconds * 1000, 3)
 
 
-def drain_object(drain: DrainView) -> dict[str, Any]:
+def drain_object(drain: RegionDrainView) -> dict[str, Any]:
     """How far it is."""
     return asdict(drain) | {"since": time_or_null(drain.since)}
 
@@ -72,7 +77,7 @@ def drill_object(drill: DrillView) -> dict[str, Any]:
     return asdict(drill) | times | {"outcome": drill.outcome or None, "pause_s": pause_s}
 
 
-def _said(schema: Json, description: str) -> Json:
+def _described(schema: Json, description: str) -> Json:
     return {**schema, "description": description}
 
 
@@ -80,46 +85,46 @@ def _list_of(items: Json, description: str) -> Json:
     return {"type": "array", "items": items, "description": description}
 
 
-_YES_OR_NO: Final[Json] = {"type": "boolean"}
+_BOOLEAN: Final[Json] = {"type": "boolean"}
 _NUMBER_OR_NULL: Final[Json] = {"type": ["number", "null"]}
 
 SCHEMAS: Final[dict[str, Json]] = {
     "Regions": object_of(
         {
             "regions": _list_of(ref("Region"), "Those with most voters first; none if no node names one."),
-            "leader_id": _said(
+            "leader_id": _described(
                 TEXT_OR_NULL, "null: none answers, and all is as the node that was asked sees it."
             ),
-            "survives_any_loss": _said(
+            "survives_any_loss": _described(
                 {"type": ["boolean", "null"]}, "Of a region, now. null: no leader answers."
             ),
             "fatal": _list_of(TEXT, "Regions whose loss would stop the cluster."),
-            "verdict": _said(TEXT, "The same in words."),
+            "verdict": _described(TEXT, "The same in words."),
             "missing": _list_of(TEXT, "What it takes until any loss is survived."),
             "warnings": _list_of(TEXT, "About `--home`."),
             "plans": _list_of(TEXT, "What is done about votes and the leader once it has been quiet."),
-            "commit_ms": _said(
+            "commit_ms": _described(
                 _NUMBER_OR_NULL, "The leader's way to a majority and back, and a disk's sync."
             ),
             "drills": _list_of(ref("Drill"), "The last ones, newest first; only the first may run."),
-            "silent": _said(_YES_OR_NO, "The node that was asked is silent in a drill."),
-            "answered_by": _said(TEXT, "The id of the node that was asked."),
-            "answered_in": _said(TEXT, "Its region."),
-            "time": _said(TIME, "Its clock."),
+            "silent": _described(_BOOLEAN, "The node that was asked is silent in a drill."),
+            "answered_by": _described(TEXT, "The id of the node that was asked."),
+            "answered_in": _described(TEXT, "Its region."),
+            "time": _described(TIME, "Its clock."),
         }
     ),
     "Region": object_of(
         {
-            "name": _said(TEXT, "Empty: the nodes that name none."),
-            "status": _said({"enum": list(get_args(Status))}, "Of its nodes; silent: in a drill."),
+            "name": _described(TEXT, "Empty: the nodes that name none."),
+            "status": _described({"enum": list(get_args(RegionStatus))}, "Of its nodes; silent: in a drill."),
             "nodes": COUNT,
             "nodes_up": COUNT,
-            "voters": _said(COUNT_OR_NULL, "null, as below: a worker was asked that reaches no voter."),
+            "voters": _described(COUNT_OR_NULL, "null, as below: a worker was asked that reaches no voter."),
             "voters_up": COUNT_OR_NULL,
-            "witnesses": _said(COUNT_OR_NULL, "Among the voters."),
-            "leads": _YES_OR_NO,
-            "home": _said(_YES_OR_NO, "The leader stands here when it can."),
-            "tasks_per_s": _said(_NUMBER_OR_NULL, "Handed to its nodes, in about the last ten seconds."),
+            "witnesses": _described(COUNT_OR_NULL, "Among the voters."),
+            "leads": _BOOLEAN,
+            "home": _described(_BOOLEAN, "The leader stands here when it can."),
+            "tasks_per_s": _described(_NUMBER_OR_NULL, "Handed to its nodes, in about the last ten seconds."),
             "round_trips": _list_of(ref("RoundTrip"), "To the other regions, as far as they are measured."),
             "drain": {"anyOf": [ref("RegionDrain"), {"type": "null"}]},
         }
@@ -128,14 +133,14 @@ SCHEMAS: Final[dict[str, Json]] = {
     "RegionDrain": object_of(
         {
             "region": TEXT,
-            "draining": _YES_OR_NO,
+            "draining": _BOOLEAN,
             "since": TIME_OR_NULL,
             "by": TEXT,
-            "drained": _said(_YES_OR_NO, "It does not lead, and no task is left there."),
-            "leads": _YES_OR_NO,
-            "tasks_left": _said(COUNT_OR_NULL, "null, as below: nobody counts."),
-            "steps_waiting": _said(COUNT_OR_NULL, "That may run nowhere else."),
-            "detail": _said(TEXT, "The same in words."),
+            "drained": _described(_BOOLEAN, "It does not lead, and no task is left there."),
+            "leads": _BOOLEAN,
+            "tasks_left": _described(COUNT_OR_NULL, "null, as below: nobody counts."),
+            "steps_waiting": _described(COUNT_OR_NULL, "That may run nowhere else."),
+            "detail": _described(TEXT, "The same in words."),
         }
     ),
     "Drill": object_of(
@@ -144,24 +149,24 @@ SCHEMAS: Final[dict[str, Json]] = {
             "region": TEXT,
             "for_s": SECONDS,
             "by": TEXT,
-            "phase": {"enum": list(get_args(Phase))},
+            "phase": {"enum": list(get_args(DrillPhase))},
             "asked_at": TIME,
             "silent_at": TIME_OR_NULL,
-            "until": _said(TIME_OR_NULL, "When the silence is to end."),
+            "until": _described(TIME_OR_NULL, "When the silence is to end."),
             "returned_at": TIME_OR_NULL,
             "ended_at": TIME_OR_NULL,
-            "outcome": _said(
-                {"enum": [outcome or None for outcome in get_args(Outcome)]},
+            "outcome": _described(
+                {"enum": [outcome or None for outcome in get_args(DrillOutcome)]},
                 "stopped: by a person. ended_early: as when another region faltered. called_off: nobody fell silent.",
             ),
-            "reason": _said(TEXT, "Of the outcome."),
+            "reason": _described(TEXT, "Of the outcome."),
             "leader_before": TEXT,
-            "pause_s": _said(_NUMBER_OR_NULL, "For how long nobody decided. null: not measured."),
-            "took_over": _said(TEXT, "The node that led after the pause; empty: the leader stayed."),
+            "pause_s": _described(_NUMBER_OR_NULL, "For how long nobody decided. null: not measured."),
+            "took_over": _described(TEXT, "The node that led after the pause; empty: the leader stayed."),
             "took_over_region": TEXT,
-            "tasks_repeated": _said(COUNT, "That its nodes had when they fell silent."),
+            "tasks_repeated": _described(COUNT, "That its nodes had when they fell silent."),
             "not_as_before": _list_of(TEXT, "At its end, in words."),
-            "detail": _said(TEXT, "What it waits for, or its report."),
+            "detail": _described(TEXT, "What it waits for, or its report."),
         }
     ),
 }

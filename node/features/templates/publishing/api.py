@@ -7,15 +7,15 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from node.api.openapi.schema import COUNT, TEXT, Json, object_of
-from node.api.render import value_json
-from node.api.replies import AnyReply, Reply, as_json
-from node.api.router import FOUND, Route
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.render import value_json
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
 from node.api.server import Call
-from node.api.short_ids import execution_id_of
-from node.cluster.payloads.aside import aside
-from node.coordinator.state.levels import TEMPLATES_LEVEL
-from node.features.templates.publishing.questions import GetDrawnSample
-from node.rights.permissions import Permission
+from node.authorization.permissions import Permission
+from node.cluster.payloads.offload import offload_if_large
+from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
+from node.features.templates.publishing.queries import GetExecutionSample
 
 searched_texts_max: Final = 20_000
 
@@ -68,7 +68,7 @@ class FindSecretsBody(Struct, frozen=True, forbid_unknown_fields=True):
     Permission.READ,
     {200: "DrawnSample"},
     problems=(400, 404, 409, 413, 429, 503),
-    thing=FOUND,
+    resource=CHECKED_ON_LOOKUP,
 )
 async def get_drawn_sample(call: Call) -> AnyReply:
     """A sample with what an execution was given: its inputs, and the results of its steps with an effect.
@@ -77,8 +77,8 @@ async def get_drawn_sample(call: Call) -> AnyReply:
     """
     call.query()
     call.check_level(TEMPLATES_LEVEL, "samples of executions")
-    drawn = (await call.ask(GetDrawnSample(await execution_id_of(call)))).drawn
-    return Reply(await aside(len(drawn), lambda: value_json(drawn) + b"\n"))
+    encoded = (await call.call_leader(GetExecutionSample(await execution_id_of(call)))).drawn
+    return Reply(await offload_if_large(len(encoded), lambda: value_json(encoded) + b"\n"))
 
 
 @Route(
@@ -91,13 +91,13 @@ async def get_drawn_sample(call: Call) -> AnyReply:
     is_secret=True,
     has_secret_body=True,
     is_dry_run=True,
-    is_told=True,
+    is_audited=True,
 )
 async def find_secrets(call: Call) -> AnyReply:
     """Where texts have a secret of the tenant, or a secret field of a connection.
 
     Only those are looked for that the caller may set, and only whole. The audit log has each call, without the texts.
     """
-    from node.features.templates.publishing.finding import found_in
+    from node.features.templates.publishing.secret_search import search_for_secrets
 
-    return Reply(as_json(await found_in(call, (await call.read(FindSecretsBody)).texts)))
+    return Reply(as_json(await search_for_secrets(call, (await call.read(FindSecretsBody)).texts)))

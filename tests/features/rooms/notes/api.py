@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec import Struct
-from node.features.notes.questions import GetNote, NoteView, PutNote
+from node.features.notes.queries import GetNote, NoteView, PutNote
 
-from node.api.bodies import AnyValue, encoded_value
-from node.api.openapi.schema import ADDITIONS, ANY, TIME, Json, object_of
-from node.api.render import time_text, value_json
-from node.api.replies import AnyReply, Reply
+from node.api.openapi.schema import ANY, CREATE_PROBLEMS, TIME, Json, object_of
+from node.api.requests.bodies import AnyValue, encode_raw_json
+from node.api.responses.render import time_text, value_json
+from node.api.responses.replies import AnyReply, Reply
 from node.api.router import Route
 from node.api.server import Call
-from node.rights.permissions import Permission
+from node.authorization.permissions import Permission
 
 TAG: Final = "notes"
 TAG_ABOUT: Final = "Notes that people leave for each other"
@@ -29,16 +29,21 @@ class NoteBody(Struct, frozen=True, forbid_unknown_fields=True):
 @Route("GET /v1/notes/{name}", "getNote", Permission.READ, {200: "Note"}, problems=(404, 503))
 async def get_note(call: Call) -> AnyReply:
     """A note."""
-    return _reply(await call.ask(GetNote(call.caller.tenant, call.parameters["name"])))
+    return _reply(await call.call_leader(GetNote(call.caller.tenant, call.parameters["name"])))
 
 
 @Route(
-    "PUT /v1/notes/{name}", "putNote", Permission.OPERATE, {200: "Note"}, body=NoteBody, problems=ADDITIONS
+    "PUT /v1/notes/{name}",
+    "putNote",
+    Permission.OPERATE,
+    {200: "Note"},
+    body=NoteBody,
+    problems=CREATE_PROBLEMS,
 )
 async def put_note(call: Call) -> AnyReply:
     """Leave a note."""
-    text = encoded_value(bytes((await call.read(NoteBody)).text), "text")
-    return _reply(await call.ask(PutNote(call.caller.tenant, call.parameters["name"], text)))
+    text = encode_raw_json(bytes((await call.read(NoteBody)).text), "text")
+    return _reply(await call.call_leader(PutNote(call.caller.tenant, call.parameters["name"], text)))
 
 
 def _reply(note: NoteView) -> Reply:

@@ -6,8 +6,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from node.coordinator.state.commands import Command, Told
-from node.coordinator.state.moment import Moment
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
 from node.coordinator.state.refusal import Refusal
 from node.coordinator.state.tables import Rows, Table
 
@@ -32,12 +32,12 @@ class PutNote(Command, frozen=True, tag=1000):
     name: str
     text: bytes
 
-    def apply(self, at: Moment) -> Note:
-        notes = NOTES.of(at.state)
+    def apply(self, context: ApplyContext) -> Note:
+        notes = NOTES.of(context.state)
         if len(notes) >= NOTES_MAX:
             raise Refusal("overloaded", f"there are {len(notes)} notes", limit="NOTES_MAX")
-        note = notes[self.tenant, self.name] = Note(self.text, at.now)
+        note = notes[self.tenant, self.name] = Note(self.text, context.now)
         return note
 
-    def told(self) -> Told:
-        return Told("putNote", self.name)
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putNote", self.name)

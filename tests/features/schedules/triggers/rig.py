@@ -13,31 +13,31 @@ from typing import Any
 
 import msgspec
 
-from node.cluster.questions import answer_reader
-from node.coordinator.state.packages import KeptPackage
+from node.cluster.rpc.queries import response_decoder
+from node.coordinator.state.resources.packages import StoredPackage
 from node.errors import OutcomeUnknown, Overloaded, ThaiyyalError
-from node.features.schedules.triggers.duty import Means
-from node.features.schedules.triggers.holders import Holder
-from node.features.schedules.triggers.office import Office
-from node.features.schedules.triggers.peeking import Peeking
-from node.features.schedules.triggers.rows import PARTITIONS
-from node.features.schedules.triggers.wire import PEEK
+from node.features.triggers.message_triggers.assigner import PartitionAssigner
+from node.features.triggers.message_triggers.assignment_task import ConsumerContext
+from node.features.triggers.message_triggers.consumer_manager import ConsumerManager
+from node.features.triggers.message_triggers.dry_run import MessagePeeker
+from node.features.triggers.message_triggers.rows import PARTITIONS
+from node.features.triggers.message_triggers.wire import PEEK_METHOD
+from node.language import codec
+from node.language.packages.descriptions import PackageDescription, TriggerTypeDescription
 from tests.features.schedules.rig import Scheduled, scheduled
 from tests.features.schedules.triggers.servers import Servers
-from workflow import codec
-from workflow.packages.described import Package, TriggerDescribed
 
 _FIELDS = {
     "type": "object",
     "properties": {"topic": {"type": "string"}, "poll_s": {"type": "number"}},
     "additionalProperties": False,
 }
-ACME = Package(
+ACME = PackageDescription(
     name="acme",
     version="1.0",
     triggers={
-        "acme.topic": TriggerDescribed(schema=_FIELDS, has_positions=True, has_partitions=True),
-        "acme.queue": TriggerDescribed(schema=_FIELDS),
+        "acme.topic": TriggerTypeDescription(schema=_FIELDS, has_positions=True, has_partitions=True),
+        "acme.queue": TriggerTypeDescription(schema=_FIELDS),
     },
 )
 
@@ -54,18 +54,18 @@ class World:
         self.deaf: set[str] = set()
         self.lacking: set[str] = set()
         self.calls = 0
-        self.holders: dict[str, tuple[Holder, asyncio.Task[None]]] = {}
+        self.holders: dict[str, tuple[ConsumerManager, asyncio.Task[None]]] = {}
         self._group = group
         self.tasks: list[asyncio.Task[None]] = []
         self.add(ACME)
         for id, node in self.cluster.nodes.items():
             self.restart(id)
-            self.spawn(Office(node.coordinator, self, self.cluster).run())
+            self.spawn(PartitionAssigner(node.coordinator, self, self.cluster).run())
         self.spawn(self._tell_packages())
 
-    def add(self, package: Package) -> None:
+    def add(self, package: PackageDescription) -> None:
         for node in self.cluster.nodes.values():
-            node.coordinator.state.packages[package.pin] = KeptPackage(package, (), "r1")
+            node.coordinator.state.packages[package.pin] = StoredPackage(package, (), "r1")
 
     def spawn(self, work: Any) -> asyncio.Task[None]:
         self.tasks.append(self._group.create_task(work))
@@ -75,15 +75,15 @@ class World:
         """Its holder is killed."""
         if id in self.holders:
             self.holders[id][1].cancel()
-        means = Means(
+        means = ConsumerContext(
             node_id=id,
-            ask=self._ask,
+            call_leader=self._ask,
             start=lambda requests: self._sent(partial(self._start, requests)),
             sources=self.servers,
-            sealer_for_new=lambda tenant: asyncio.sleep(0),
+            encryptor_for_new=lambda tenant: asyncio.sleep(0),
             rng=self.rng,
         )
-        holder = Holder(means)
+        holder = ConsumerManager(means)
         self.holders[id] = holder, self.spawn(holder.run())
 
     async def _tell_packages(self) -> None:
@@ -98,9 +98,9 @@ class World:
         self.calls += 1
         if peer in self.deaf:
             raise OutcomeUnknown("no answer")
-        if method == PEEK:
-            return await Peeking(self.servers).peek("leader", payload)
-        return await self._sent(partial(self.holders[peer][0].hold, "leader", payload))
+        if method == PEEK_METHOD:
+            return await MessagePeeker(self.servers).peek("leader", payload)
+        return await self._sent(partial(self.holders[peer][0].handle_assignments, "leader", payload))
 
     async def _start(self, requests: list[Any]) -> list[Any]:
         """Some in the middle may be refused before they are proposed."""
@@ -110,7 +110,7 @@ class World:
 
     async def _ask(self, question: Any) -> Any:
         answer = await self._sent(partial(self.schedules.ask, question))
-        return answer_reader(type(question))(msgspec.msgpack.encode(answer))
+        return response_decoder(type(question))(msgspec.msgpack.encode(answer))
 
     async def _sent(self, request: Callable[[], Awaitable[Any]]) -> Any:
         await asyncio.sleep(self.rng.uniform(0.001, 0.01))

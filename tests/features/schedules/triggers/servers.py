@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from node.worker.hosts.terms import HostFailed, Read, Source, Wanted
+from node.worker.hosts.interfaces import HostFailed, PackageTrigger, TriggerItem, TriggerReadOptions
 from thaiyyal import TriggerContext
 
 
@@ -55,11 +55,11 @@ class Servers:
         for each in self.readings:
             each.news.set()
 
-    async def partitions(self, source: Source) -> list[str]:
+    async def partitions(self, source: PackageTrigger) -> list[str]:
         return list(self.topic) if source.trigger == "acme.topic" else [""]
 
     @asynccontextmanager
-    async def read(self, source: Source, wanted: Wanted) -> AsyncIterator[Consumer]:
+    async def read(self, source: PackageTrigger, wanted: TriggerReadOptions) -> AsyncIterator[Consumer]:
         consumer = Consumer(self, wanted, is_of_topic=source.trigger == "acme.topic")
         self.readings.append(consumer)
         self.contexts.append(wanted.context)
@@ -76,21 +76,21 @@ class Servers:
 class Consumer:
     """Implements `Reading`."""
 
-    def __init__(self, servers: Servers, wanted: Wanted, *, is_of_topic: bool) -> None:
+    def __init__(self, servers: Servers, wanted: TriggerReadOptions, *, is_of_topic: bool) -> None:
         self._servers, self._wanted = servers, wanted
         self._more = self._of_topic if is_of_topic else self._of_queue
         self._at = None if wanted.position is None else int(wanted.position)
         self.held: list[Message | None] = []
         self.news = asyncio.Event()
         self.is_broken = False
-        self._arrived = [Read(False, None, None, None, False, None, each) for each in servers.warnings]
+        self._arrived = [TriggerItem(False, None, None, None, False, None, each) for each in servers.warnings]
         self.held += [None] * len(self._arrived)
         servers.warnings = []
 
     def _fetch(self) -> None:
         self._arrived += self._more(self._wanted.context.prefetch - len(self.held))
 
-    async def take(self) -> list[Read]:
+    async def take(self) -> list[TriggerItem]:
         while not self.is_broken:
             self._fetch()
             reads, self._arrived = self._arrived, []
@@ -100,24 +100,24 @@ class Consumer:
             await self.news.wait()
         raise HostFailed("the connection has broken", code="connection_failed")
 
-    def _of_topic(self, room: int) -> list[Read]:
+    def _of_topic(self, room: int) -> list[TriggerItem]:
         values = self._servers.topic[self._wanted.partition]
         if self._at is None:
             if self._wanted.context.begin not in ("earliest", "latest"):
                 raise HostFailed("no such beginning", code="invalid_data")
             self._at = 0 if self._wanted.context.begin == "earliest" else len(values)
-            reads = [Read(False, None, str(self._at), None, False, None)]
+            reads = [TriggerItem(False, None, str(self._at), None, False, None)]
         else:
             some = enumerate(values[self._at : self._at + room], self._at + 1)
-            reads = [Read(True, value, str(at), None, True, len(values) - at) for at, value in some]
+            reads = [TriggerItem(True, value, str(at), None, True, len(values) - at) for at, value in some]
             self._at += len(reads)
         self.held += [None] * len(reads)
         return reads
 
-    def _of_queue(self, room: int) -> list[Read]:
+    def _of_queue(self, room: int) -> list[TriggerItem]:
         some = self._servers.queue[:room]
         del self._servers.queue[:room]
-        reads = [Read(True, each.value, None, each.id, each.was_delivered, None) for each in some]
+        reads = [TriggerItem(True, each.value, None, each.id, each.was_delivered, None) for each in some]
         for each in some:
             each.was_delivered = True
         self.held += some

@@ -7,12 +7,12 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from cli.trigger_health import findings
-from node.features.schedules.triggers import flow_control
+from cli.doctor.trigger_checks import findings
+from node.features.triggers.message_triggers import flow_control
+from node.language.messages import Concurrency
 from tests.features.schedules import rig
 from tests.features.schedules.triggers.rig import world
 from tests.unit.coordinator.dispatch_rig import stays, virtual
-from workflow.messages import Concurrency
 
 
 @pytest.fixture(autouse=True)

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 
-from node.features.schedules.triggers import ledger
-from node.features.schedules.triggers.ledger import Ledger, Planner
-from node.features.schedules.triggers.placing import placed
-from node.features.schedules.triggers.rows import PARTITIONS, Partition
-from node.worker.hosts.terms import Read
+from node.features.triggers.message_triggers import ledger
+from node.features.triggers.message_triggers.ledger import LedgerPlanner, PartitionLedger
+from node.features.triggers.message_triggers.placement import place_assignments
+from node.features.triggers.message_triggers.rows import PARTITIONS, TriggerPartition
+from node.worker.hosts.interfaces import TriggerItem
 
 
 def message(value, *, id=None, problem=""):
-    return Read(True, value, None, id, True, None, problem)
+    return TriggerItem(True, value, None, id, True, None, problem)
 
 
 def opened(row, *, batch=1):
     row.open(0)
-    return Planner("", row.copy(), has_positions=False, batch=batch, salt="s")
+    return LedgerPlanner("", row.copy(), has_positions=False, batch=batch, salt="s")
 
 
 def started(row, ids):
@@ -34,7 +34,7 @@ def started(row, ids):
 
 
 def test_a_step_counts_once_in_its_turn_and_only_in_its_reading():
-    row = Ledger()
+    row = PartitionLedger()
     first, second = [each.step for each in opened(row).plan([message("a"), message("b")])]
     assert (row.is_next(first), row.is_next(second)) == (True, False)
     row.advance(first)
@@ -44,15 +44,15 @@ def test_a_step_counts_once_in_its_turn_and_only_in_its_reading():
 
 
 def test_the_newest_acknowledged_ids_are_known_however_often_they_come_also_from_the_disk(monkeypatch):
-    monkeypatch.setattr(ledger, "IDS_KEPT", 3)
-    row = Ledger()
+    monkeypatch.setattr(ledger, "ACKED_IDS_MAX", 3)
+    row = PartitionLedger()
     assert started(row, "abcd") == "abcd"
-    row = PARTITIONS.unpack(PARTITIONS.pack(Partition("latest", row))).ledger
+    row = PARTITIONS.unpack(PARTITIONS.pack(TriggerPartition("latest", row))).ledger
     assert [started(row, ids) for ids in ("bcd", "bcd", "a")] == ["", "", "a"]
 
 
 def test_an_id_outlasts_one_sweep_and_not_two():
-    row = Ledger()
+    row = PartitionLedger()
     started(row, "ab")
     row.advance(opened(row).sweep().step)
     assert started(row, "a") == ""
@@ -63,20 +63,20 @@ def test_an_id_outlasts_one_sweep_and_not_two():
 def test_a_batch_ends_before_it_is_too_big_and_an_unreadable_message_is_alone(monkeypatch):
     monkeypatch.setattr(ledger, "BATCH_BYTES_MAX", 25)
     reads = [*[message("x" * 10)] * 3, message(None, problem="too big"), message("y" * 99), message("z")]
-    assert [len(each.messages) for each in opened(Ledger(), batch=10).plan(reads)] == [2, 1, 1, 1, 1]
+    assert [len(each.messages) for each in opened(PartitionLedger(), batch=10).plan(reads)] == [2, 1, 1, 1, 1]
 
 
 def test_a_partition_that_moves_has_no_node_in_between_and_then_all_stay():
     fitting = {("t", "s", str(number)): ("a", "b", "c") for number in range(9)}
-    between = placed(fitting, dict.fromkeys(fitting, "a"), {})
-    after = placed(fitting, between, {})
+    between = place_assignments(fitting, dict.fromkeys(fitting, "a"), {})
+    after = place_assignments(fitting, between, {})
     assert (Counter(between.values()), Counter(after.values())) == ({"a": 3}, {"a": 3, "b": 3, "c": 3})
-    assert placed(fitting, after, {}) == after
+    assert place_assignments(fitting, after, {}) == after
 
 
 def test_the_newest_ids_that_were_never_acknowledged_outlast_all_sweeps(monkeypatch):
-    monkeypatch.setattr(ledger, "ASTRAY_MAX", 3)
-    row = Ledger()
+    monkeypatch.setattr(ledger, "ORPHANED_IDS_MAX", 3)
+    row = PartitionLedger()
     for ids in ("ab", "cd", "cd"):
         for each in opened(row).plan([message(id, id=id) for id in ids]):
             row.advance(each.step)
@@ -86,7 +86,7 @@ def test_the_newest_ids_that_were_never_acknowledged_outlast_all_sweeps(monkeypa
 
 
 def test_refused_messages_that_are_kept_as_text_are_told_apart_by_it():
-    row = Ledger()
+    row = PartitionLedger()
     row.advance(opened(row).plan([message("[1]", problem="too many")])[0].step)
     steps = opened(row).plan([message(text, problem="too many") for text in ("[2]", "[1]")])
     assert [read.value for each in steps for read in each.messages] == ["[2]"]

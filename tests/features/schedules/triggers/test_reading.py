@@ -8,17 +8,17 @@ import pytest
 from msgspec import json as msgspec_json
 from msgspec.structs import replace
 
-from node.coordinator.operations import Retry
+from node.coordinator.operations import RetryOperation
 from node.errors import Conflict, RequestInvalid
-from node.features.schedules.questions import PutSchedule
-from node.features.schedules.triggers import reader, state
-from node.features.schedules.triggers.questions import BeginElsewhere
-from node.features.schedules.triggers.rows import PARTITIONS, TRIGGERS, slice_of
+from node.features.triggers.message_triggers import reader, state
+from node.features.triggers.message_triggers.queries import SeekTrigger
+from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, slice_of
+from node.features.triggers.queries import PutSchedule
+from node.language import codec
 from tests.features.schedules.triggers.rig import ACME, world
 from tests.transcripts import transcribed
 from tests.unit.coordinator.dispatch_rig import stays, virtual
 from tests.waiting import until
-from workflow import codec
 
 
 @virtual
@@ -133,7 +133,7 @@ async def test_a_refused_message_is_a_failed_execution_that_holds_it(tmp_path):
         assert (x.error.code, codec.decode(x.context)) == ("message_refused", {"schedule_event": {"di": "b"}})
         assert [each["execution_id"] for each in w.schedules.told()] == [x.id]
         with pytest.raises(Conflict, check=transcribed()):
-            await w.cluster.coordinator.operate(x.id, Retry(), key="k")
+            await w.cluster.coordinator.operate(x.id, RetryOperation(), key="k")
 
 
 @virtual
@@ -175,7 +175,7 @@ async def test_beginning_elsewhere_counts_once(tmp_path):
         w.servers.append(*"abc")
         for at, position, once in (("earliest", None, "1"), ("earliest", None, "1"), ("", "2", "2")):
             await asyncio.sleep(2.0)
-            await w.schedules.ask(BeginElsewhere("default", "s", None, at, position, once))
+            await w.schedules.ask(SeekTrigger("default", "s", None, at, position, once))
         assert await w.started() == list("abcabcc")
 
 
@@ -204,7 +204,9 @@ async def test_it_keeps_its_version_until_it_is_put_again(tmp_path):
     async with world(tmp_path) as w:
         await w.put("queue")
         w.add(replace(ACME, version="2.0"))
-        assert TRIGGERS.of(w.cluster.coordinator.state).needing(ACME, None) == [("default", "schedule", "s")]
+        assert TRIGGERS.of(w.cluster.coordinator.state).dependents_of(ACME, None) == [
+            ("default", "schedule", "s")
+        ]
         await w.put("queue")
         assert (await w.trigger()).package == "acme==2.0"
         await w.put("queue", {"version": "1.0"})
@@ -271,7 +273,9 @@ async def test_another_node_tries_where_one_fails_again_and_again(tmp_path):
 async def test_a_tenant_with_connect_rules_is_read_only_behind_walls(tmp_path, monkeypatch):
     async with world(tmp_path) as w:
         await w.put("queue")
-        monkeypatch.setattr(w.cluster.coordinator.leader.dispatching.ruled, "has_walls", lambda *_: True)
+        monkeypatch.setattr(
+            w.cluster.coordinator.leader.dispatcher.sandbox_rules, "has_sandbox", lambda *_: True
+        )
         await asyncio.sleep(2.0)
         assert (await w.trigger()).why == transcribed("v1")
         assert not w.servers.readings
@@ -290,7 +294,7 @@ async def test_too_many_partitions_are_told(tmp_path, monkeypatch):
 async def test_after_a_recovery_it_waits_to_be_resumed(tmp_path):
     async with world(tmp_path) as w:
         await w.put("topic")
-        TRIGGERS.of(w.cluster.coordinator.state).begin_again()
+        TRIGGERS.of(w.cluster.coordinator.state).reset_after_recovery()
         w.servers.append("a")
         assert (await w.started(), (await w.schedules.view()).paused.by) == ([], "recovery")
         await w.schedules.pause(pause=False)
@@ -372,6 +376,6 @@ async def test_a_misspelt_beginning_costs_no_position(tmp_path):
     async with world(tmp_path) as w:
         await w.put("topic")
         with pytest.raises(Conflict, check=transcribed()):
-            await w.schedules.ask(BeginElsewhere("default", "s", None, "earlist", None, "1"))
+            await w.schedules.ask(SeekTrigger("default", "s", None, "earlist", None, "1"))
         w.servers.append("a")
         assert await w.started() == ["a"]

@@ -9,11 +9,11 @@ from collections import Counter
 
 import pytest
 
-from node.features.schedules.triggers import flow_control
-from node.features.schedules.triggers.rows import PARTITIONS
+from node.features.triggers.message_triggers import flow_control
+from node.features.triggers.message_triggers.rows import PARTITIONS
+from node.language import codec
 from tests.features.schedules.triggers.rig import world
 from tests.unit.coordinator.dispatch_rig import virtual
-from workflow import codec
 
 SEEDS = range(40 if os.environ.get("THAIYYAL_SOAK") else 2)
 

@@ -10,17 +10,17 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.features.schedules.when import (
-    DueTime,
-    Mark,
+from node.features.triggers.recurrence import (
+    ScheduledTime,
+    Watermark,
     WhenInvalid,
-    calendar_of,
-    due_after,
-    rule_of,
-    spread_of,
+    next_scheduled_time,
+    parse_calendar,
+    parse_rule,
+    spread_delay,
 )
+from node.language.v2.expressions.time_zones import zone_of
 from tests.transcripts import Transcribed, transcribed
-from workflow.level2.zones import zone_of
 
 OFFICE = {
     "open": ["MON", "TUE", "WED", "THU", "FRI"],
@@ -35,20 +35,22 @@ MONDAY = datetime.fromisoformat("2027-03-01")
 DAYS = 21
 
 
-def due(day: str, clock: str, on_closed: str, spread_s: float = 0, **calendar: Any) -> DueTime:
+def due(day: str, clock: str, on_closed: str, spread_s: float = 0, **calendar: Any) -> ScheduledTime:
     """Of a rule that is due at this one time, in Berlin."""
-    rule = rule_of({"at": f"{day}T{clock}", "zone": "Europe/Berlin"})
-    found = due_after(rule, calendar_of(calendar or OFFICE), on_closed, Mark("2026-12-01T00:00"), spread_s)
+    rule = parse_rule({"at": f"{day}T{clock}", "zone": "Europe/Berlin"})
+    found = next_scheduled_time(
+        rule, parse_calendar(calendar or OFFICE), on_closed, Watermark("2026-12-01T00:00"), spread_s
+    )
     assert found is not None
     return found
 
 
 def starts(cron: str, day: str, on_closed: str, count: int) -> list[str]:
     """When it starts by its due times after the first minute of a day; `-` where it does not."""
-    rule, calendar = rule_of({"cron": cron, "zone": "Europe/Berlin"}), calendar_of(OFFICE)
-    mark, found, last = Mark(f"{day}T00:00"), [], 0.0
+    rule, calendar = parse_rule({"cron": cron, "zone": "Europe/Berlin"}), parse_calendar(OFFICE)
+    mark, found, last = Watermark(f"{day}T00:00"), [], 0.0
     for _ in range(count):
-        due = due_after(rule, calendar, on_closed, mark, 0)
+        due = next_scheduled_time(rule, calendar, on_closed, mark, 0)
         assert due is not None
         assert last < due.start
         mark, last = due.mark, due.start
@@ -56,7 +58,7 @@ def starts(cron: str, day: str, on_closed: str, count: int) -> list[str]:
     return found
 
 
-def start(found: DueTime) -> str:
+def start(found: ScheduledTime) -> str:
     return f"{datetime.fromtimestamp(found.start, BERLIN):%Y-%m-%d %H:%M:%S}".removesuffix(":00")
 
 
@@ -78,7 +80,7 @@ def test_a_due_time_moves_out_of_a_closed_one(
     assert (start(after), after.moved, after.closed) == (following, f"to {following}: {why}", "")
     assert (start(before), before.moved, before.closed) == (previous, f"to {previous}: {why}", "")
     assert (start(skipped), skipped.moved, skipped.closed) == (f"{day} {clock}", "", why)
-    assert after.mark == before.mark == skipped.mark == Mark(f"{day}T{clock}")
+    assert after.mark == before.mark == skipped.mark == Watermark(f"{day}T{clock}")
     assert after.time == before.time == skipped.time == skipped.start
 
 
@@ -102,8 +104,10 @@ def test_due_times_that_move_to_one_start_are_one(cron: str, on_closed: str, tim
 
 def test_a_new_schedule_does_not_start_on_the_open_day_that_has_passed() -> None:
     """Made on a Friday at noon; due on Saturday, and moved to Friday morning."""
-    rule = rule_of({"cron": "0 8 9 * *"})
-    made = due_after(rule, calendar_of(OFFICE), "previous_open", Mark("2027-01-08T12:00"), 0)
+    rule = parse_rule({"cron": "0 8 9 * *"})
+    made = next_scheduled_time(
+        rule, parse_calendar(OFFICE), "previous_open", Watermark("2027-01-08T12:00"), 0
+    )
     assert made is not None
     assert made.closed == transcribed("Saturdays")
     assert made.start == made.time
@@ -132,16 +136,16 @@ def test_a_spread_takes_no_start_into_a_closed_time() -> None:
 
 
 def test_a_spread_is_fixed_by_the_name_and_even() -> None:
-    spreads = [spread_of(f"schedule-{number}", 600) for number in range(1000)]
-    assert spreads == [spread_of(f"schedule-{number}", 600) for number in range(1000)]
+    spreads = [spread_delay(f"schedule-{number}", 600) for number in range(1000)]
+    assert spreads == [spread_delay(f"schedule-{number}", 600) for number in range(1000)]
     assert 0 <= min(spreads) < 20
     assert 580 < max(spreads) < 600
-    assert spread_of("nightly", 0) == 0
+    assert spread_delay("nightly", 0) == 0
 
 
 @pytest.mark.parametrize("to", ["2027-03-02T24:00", "2027-03-02T23:59", "2027-03-02", "2027-03-03T00:00"])
 def test_a_closure_can_last_to_the_end_of_a_day(to: str) -> None:
-    calendar = calendar_of({"closed": [{"from": "2027-03-01", "to": to}]})
+    calendar = parse_calendar({"closed": [{"from": "2027-03-01", "to": to}]})
     assert calendar.next_open(MONDAY + timedelta(hours=5)) == MONDAY + timedelta(days=2, hours=5)
 
 
@@ -175,7 +179,7 @@ def test_what_is_wrong_with_a_calendar_is_said_with_its_place(
     data: Any, path: str, text: Transcribed
 ) -> None:
     with pytest.raises(WhenInvalid) as refused:
-        calendar_of(data)
+        parse_calendar(data)
     assert refused.value.path == path
     assert str(refused.value) == text
 
@@ -189,7 +193,7 @@ def test_moves_are_those_of_a_search_minute_by_minute(
     closures: list[tuple[int, int]], weekdays: set[int], minute: int
 ) -> None:
     names = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"]
-    calendar = calendar_of(
+    calendar = parse_calendar(
         {
             "open": [names[day] for day in weekdays],
             "closed": [
@@ -236,4 +240,4 @@ def text(minute: int) -> str:
 )
 def test_any_calendar_is_read_or_refused(data: Any) -> None:
     with suppress(WhenInvalid):
-        calendar_of(data).next_open(MONDAY)
+        parse_calendar(data).next_open(MONDAY)

@@ -11,11 +11,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.features.schedules.when import Mark, Rule, mark_at, rule_of
-from node.features.schedules.when.rules import Cron
+from node.features.triggers.recurrence import RecurrenceRule, Watermark, parse_rule, watermark_at
+from node.features.triggers.recurrence.rules import CronRule
+from node.language.v2.expressions.time_zones import zone_of
 from tests.seeds import examples
 from tests.transcripts import transcribed
-from workflow.level2.zones import zone_of
 
 CHANGES = [
     ("Europe/Berlin", "2027-03-28"),
@@ -89,7 +89,7 @@ def due_by_the_minute(
     ]
 
 
-def due_times(rule: Rule, mark: Mark, last: int) -> list[int]:
+def due_times(rule: RecurrenceRule, mark: Watermark, last: int) -> list[int]:
     found = []
     while (due := rule.after(mark)) is not None and due[1] <= last:
         mark = due[0]
@@ -108,8 +108,8 @@ def test_no_due_time_is_lost_or_doubled(
     passing = passing[change + start : change + start + 1440]
     cron = f"{minute[0]} {hour[0]}"
     expected = due_by_the_minute(cron, (minute[1], hour[1]), passing[1:])
-    rule = rule_of({"cron": f"{cron} * * *", "zone": zone})
-    found = due_times(rule, mark_at(passing[0].moment, zone), passing[-1].moment)
+    rule = parse_rule({"cron": f"{cron} * * *", "zone": zone})
+    found = due_times(rule, watermark_at(passing[0].moment, zone), passing[-1].moment)
     assert found == expected
 
 
@@ -125,9 +125,9 @@ def test_a_change_of_zone_rules_loses_and_doubles_no_day(
 ) -> None:
     """As a node has it that gets newer rules: the mark stays, and the clocks go otherwise from there on."""
     first = datetime.fromisoformat(day) - timedelta(2)
-    rule = rule_of({"cron": f"{clock.minute} {clock.hour} * * *", "zone": zone})
-    assert isinstance(rule, Cron)
-    mark = Mark(f"{first:%Y-%m-%dT00:00}")
+    rule = parse_rule({"cron": f"{clock.minute} {clock.hour} * * *", "zone": zone})
+    assert isinstance(rule, CronRule)
+    mark = Watermark(f"{first:%Y-%m-%dT00:00}")
     found = []
     for count in range(8):
         due = (rule if count < days else replace(rule, zone=other)).after(mark)
@@ -145,8 +145,8 @@ def test_every_with_minutes_goes_by_the_time_that_passes(
 ) -> None:
     passing = minutes(zone, day)
     first = datetime.fromtimestamp(passing[0].moment - offset * 60, UTC)
-    rule = rule_of({"every": f"{size}m", "from": first.isoformat(), "zone": zone})
-    due = rule.after(mark_at(passing[place].moment, zone))
+    rule = parse_rule({"every": f"{size}m", "from": first.isoformat(), "zone": zone})
+    due = rule.after(watermark_at(passing[place].moment, zone))
     for _ in range(4):
         assert due is not None
         assert (due[1] - first.timestamp()) % (size * 60) == 0
@@ -157,17 +157,17 @@ def test_every_with_minutes_goes_by_the_time_that_passes(
 
 
 def test_a_rule_that_is_made_when_clocks_show_its_time_again_waits_for_the_next_day() -> None:
-    rule = rule_of({"cron": "30 2 * * *", "zone": "Europe/Berlin"})
-    due = rule.after(mark_at(datetime.fromisoformat("2027-10-31T02:10+01:00").timestamp(), rule.zone))
+    rule = parse_rule({"cron": "30 2 * * *", "zone": "Europe/Berlin"})
+    due = rule.after(watermark_at(datetime.fromisoformat("2027-10-31T02:10+01:00").timestamp(), rule.zone))
     assert due is not None
-    assert due[0] == Mark("2027-11-01T02:30")
+    assert due[0] == Watermark("2027-11-01T02:30")
 
 
 def test_what_people_find_odd_is_said() -> None:
     def told(when: dict[str, str], day: str) -> list[tuple[str, str]]:
         """Clock times of that day, and the notes."""
-        rule = rule_of(when)
-        mark, found = Mark(f"{day}T00:00"), []
+        rule = parse_rule(when)
+        mark, found = Watermark(f"{day}T00:00"), []
         while (due := rule.after(mark)) is not None and due[0].local < f"{day}T04":
             mark = due[0]
             found.append((f"{datetime.fromtimestamp(due[1], zone_of(rule.zone)):%H:%M%z}", due[2]))
@@ -183,14 +183,14 @@ def test_what_people_find_odd_is_said() -> None:
         ("02:30+0100", transcribed("02:30")),
         ("03:30+0100", ""),
     ]
-    apia = rule_of({"every": "1d", "from": "2011-12-01T02:00", "zone": "Pacific/Apia"})
-    due = apia.after(Mark("2011-12-29T02:00"))
+    apia = parse_rule({"every": "1d", "from": "2011-12-01T02:00", "zone": "Pacific/Apia"})
+    due = apia.after(Watermark("2011-12-29T02:00"))
     assert due is not None
     assert due[2] == transcribed("2011-12-30 02:00", "2011-12-31 00:00")
-    hours = rule_of({"every": "6h", "from": "2027-03-28T00:00", **berlin})
+    hours = parse_rule({"every": "6h", "from": "2027-03-28T00:00", **berlin})
     notes = [
         due[2]
-        for due in (hours.after(Mark("2027-03-28T00:00")), hours.after(Mark("2027-03-28T12:00")))
+        for due in (hours.after(Watermark("2027-03-28T00:00")), hours.after(Watermark("2027-03-28T12:00")))
         if due
     ]
     assert notes == [transcribed("forward"), ""]

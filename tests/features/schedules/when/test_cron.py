@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.features.schedules.when import Mark, WhenInvalid, check, rule_of
+from node.features.triggers.recurrence import Watermark, WhenInvalid, check_has_future_time, parse_rule
 from tests.transcripts import Transcribed, transcribed
 
 
 def due(cron: str, start: str = "2027-01-01T00:00", count: int = 3) -> list[str]:
     """The first due times after `start`, in UTC."""
-    rule, mark, found = rule_of({"cron": cron}), Mark(start), []
+    rule, mark, found = parse_rule({"cron": cron}), Watermark(start), []
     for _ in range(count):
         after = rule.after(mark)
         assert after is not None
@@ -26,7 +26,7 @@ def due(cron: str, start: str = "2027-01-01T00:00", count: int = 3) -> list[str]
 
 def refusal(cron: object) -> str:
     with pytest.raises(WhenInvalid) as refused:
-        rule_of({"cron": cron})
+        parse_rule({"cron": cron})
     assert refused.value.path == "when.cron"
     return str(refused.value)
 
@@ -148,16 +148,16 @@ def test_what_five_fields_cannot_say_is_said(foreign: str, text: Transcribed) ->
 
 def test_a_rule_that_does_not_come_within_ten_years_is_refused() -> None:
     now = datetime.fromisoformat("2027-03-01T00:00Z").timestamp()
-    check(rule_of({"cron": "0 0 29 2 *"}), now)
+    check_has_future_time(parse_rule({"cron": "0 0 29 2 *"}), now)
     for never in (
         "0 0 */31 * MON#5",
         "0 0 */29 2 MON",
     ):  # the fifth Monday is never the first; the next in 2038
         with pytest.raises(WhenInvalid, check=transcribed()):
-            check(rule_of({"cron": never}), now)
+            check_has_future_time(parse_rule({"cron": never}), now)
 
 
 @given(st.one_of(st.text(max_size=40), st.text("0123456789*/,-#LW? MONFRIJANH@", max_size=30)))
 def test_any_text_is_read_or_refused(text: str) -> None:
     with suppress(WhenInvalid):
-        rule_of({"cron": text}).after(Mark("2027-01-01T00:00"))
+        parse_rule({"cron": text}).after(Watermark("2027-01-01T00:00"))

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from node.features.schedules.when import mark_at, rule_of
+from node.features.triggers.recurrence import parse_rule, watermark_at
 
 FACTS = Path("public", "cron", "tests", "Cronos.Tests", "CronExpressionFacts.cs")
 SHARED = Path(__file__).parents[5] / "shared" / FACTS
@@ -59,8 +59,8 @@ def test_clock_changes_are_those_of_cronos() -> None:
     wrong = []
     for case in known:
         since = case.since.timestamp()
-        mark = mark_at(math.ceil(since) - 1 if case.inclusive else since, case.zone)
-        found = rule_of({"cron": case.cron, "zone": case.zone}).after(mark)
+        mark = watermark_at(math.ceil(since) - 1 if case.inclusive else since, case.zone)
+        found = parse_rule({"cron": case.cron, "zone": case.zone}).after(mark)
         if found is None or found[1] != case.due.timestamp():
             wrong.append((case, found))
     assert wrong == []

@@ -13,7 +13,7 @@ RULE = """
 import sys
 from zoneinfo import ZoneInfo
 from datetime import datetime
-from node.features.schedules.when import mark_at, rule_of
+from node.features.triggers.recurrence import watermark_at as mark_at, parse_rule as rule_of
 rule, mark = rule_of({"cron": "30 2 * * *", "zone": "Europe/Berlin"}), mark_at(1805500000.0, "Europe/Berlin")
 for _ in range(400):
     mark, moment, note = rule.after(mark)

@@ -10,7 +10,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.features.schedules.when import Mark, Rule, WhenInvalid, check, describe, mark_at, rule_of, time_of
+from node.features.triggers.recurrence import (
+    RecurrenceRule,
+    Watermark,
+    WhenInvalid,
+    check_has_future_time,
+    describe_rule,
+    parse_rule,
+    watermark_at,
+    watermark_timestamp,
+)
 from tests.transcripts import Transcribed, transcribed
 
 DATES = st.datetimes(datetime.fromisoformat("2020-01-01"), datetime.fromisoformat("2030-01-01"))
@@ -19,7 +28,7 @@ NOW = datetime.fromisoformat("2027-01-10T12:34:56Z").timestamp()
 
 def due(when: dict[str, Any], start: str = "2027-01-01T00:00", count: int = 4) -> list[str]:
     """Marks of the first due times after `start`."""
-    rule, mark, found = rule_of(when), Mark(start), []
+    rule, mark, found = parse_rule(when), Watermark(start), []
     while len(found) < count and (after := rule.after(mark)) is not None:
         mark = after[0]
         found.append(mark.local)
@@ -28,14 +37,14 @@ def due(when: dict[str, Any], start: str = "2027-01-01T00:00", count: int = 4) -
 
 def refusal(when: dict[str, Any]) -> tuple[str, str]:
     with pytest.raises(WhenInvalid) as refused:
-        check(rule_of(when), NOW)
+        check_has_future_time(parse_rule(when), NOW)
     return refused.value.path, str(refused.value)
 
 
 def test_months_are_counted_from_the_first_day() -> None:
     when = {"every": "1mo", "from": "2027-01-31T08:00"}
     assert due(when) == ["2027-01-31T08:00", "2027-02-28T08:00", "2027-03-31T08:00", "2027-04-30T08:00"]
-    after = rule_of(when).after(Mark("2027-02-01T00:00"))
+    after = parse_rule(when).after(Watermark("2027-02-01T00:00"))
     assert after is not None
     assert after[2] == transcribed("February", "31")
     leap = due({"every": "1y", "from": "2024-02-29T08:00"}, count=2)
@@ -86,8 +95,8 @@ def test_listed_times_are_due_in_order_and_once() -> None:
 
 
 def test_a_listed_time_can_be_the_second_of_two() -> None:
-    rule = rule_of({"at": ["2027-10-31T02:30", "2027-10-31T02:30+01:00"], "zone": "Europe/Berlin"})
-    first = rule.after(Mark("2027-10-31T00:00"))
+    rule = parse_rule({"at": ["2027-10-31T02:30", "2027-10-31T02:30+01:00"], "zone": "Europe/Berlin"})
+    first = rule.after(Watermark("2027-10-31T00:00"))
     assert first is not None
     second = rule.after(first[0])
     assert second is not None
@@ -140,23 +149,23 @@ def test_what_is_wrong_is_said_with_its_place(when: dict[str, Any], path: str, t
 
 @pytest.mark.parametrize("zone", ["europe/berlin", " Europe/Berlin ", "EUROPE/BERLIN"])
 def test_a_zone_is_known_in_any_spelling(zone: str) -> None:
-    assert rule_of({"cron": "0 2 * * *", "zone": zone}).zone == "Europe/Berlin"
-    assert mark_at(NOW, zone) == Mark("2027-01-10T13:34:56")
-    assert rule_of({"cron": "0 2 * * *", "zone": "America/New York"}).zone == "America/New_York"
-    assert rule_of({"cron": "0 2 * * *", "zone": "Z"}).zone == "UTC"
+    assert parse_rule({"cron": "0 2 * * *", "zone": zone}).zone == "Europe/Berlin"
+    assert watermark_at(NOW, zone) == Watermark("2027-01-10T13:34:56")
+    assert parse_rule({"cron": "0 2 * * *", "zone": "America/New York"}).zone == "America/New_York"
+    assert parse_rule({"cron": "0 2 * * *", "zone": "Z"}).zone == "UTC"
 
 
 @given(st.sampled_from(["UTC", "Australia/Lord_Howe", "Africa/Casablanca"]), st.integers(0, 4_000_000_000))
 def test_a_mark_stands_for_its_moment(zone: str, moment: int) -> None:
-    mark = mark_at(moment + 0.5, zone)
-    assert time_of(mark, zone) == moment
+    mark = watermark_at(moment + 0.5, zone)
+    assert watermark_timestamp(mark, zone) == moment
 
 
 def test_a_rule_never_starts_the_past() -> None:
     made = datetime.fromisoformat("2027-01-10T12:34:30Z")
-    at = rule_of({"at": [f"{made - timedelta(seconds=count):%Y-%m-%dT%H:%M:%S}" for count in (0, 100)]})
-    assert at.after(mark_at(made.timestamp(), "UTC")) is None
-    assert at.after(mark_at(made.timestamp() - 1, "UTC")) is not None
+    at = parse_rule({"at": [f"{made - timedelta(seconds=count):%Y-%m-%dT%H:%M:%S}" for count in (0, 100)]})
+    assert at.after(watermark_at(made.timestamp(), "UTC")) is None
+    assert at.after(watermark_at(made.timestamp() - 1, "UTC")) is not None
 
 
 @pytest.mark.parametrize(
@@ -188,7 +197,7 @@ def test_a_rule_never_starts_the_past() -> None:
     ],
 )
 def test_a_rule_is_told_in_plain_words(when: dict[str, Any], words: str) -> None:
-    assert describe(rule_of(when | {"zone": "Asia/Tokyo"})) == f"{words}, Asia/Tokyo"
+    assert describe_rule(parse_rule(when | {"zone": "Asia/Tokyo"})) == f"{words}, Asia/Tokyo"
 
 
 ANY = st.recursive(
@@ -206,9 +215,9 @@ TIMES = st.text("0123456789-T: Z+", max_size=25) | st.datetimes().map(datetime.i
     | st.fixed_dictionaries({"at": st.lists(TIMES, max_size=4)})
 )
 def test_any_rule_is_read_or_refused(when: dict[str, Any]) -> None:
-    def follow(rule: Rule) -> None:
-        check(rule, NOW)
-        describe(rule)
+    def follow(rule: RecurrenceRule) -> None:
+        check_has_future_time(rule, NOW)
+        describe_rule(rule)
 
     with suppress(WhenInvalid):
-        follow(rule_of(when))
+        follow(parse_rule(when))

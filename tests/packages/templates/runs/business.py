@@ -6,7 +6,7 @@ from hashlib import sha256
 
 from tests.packages.templates.runs import of
 from tests.waiting import eventually
-from thaiyyal.questions import question_id
+from thaiyyal.api.approvals.details import format_approval_step_id
 
 YES = {"approved": True}
 IBAN, OTHER_IBAN = "DE89370400440532013000", "DE02120300000000202051"
@@ -85,7 +85,7 @@ def an_invoice_is_booked_once_and_to_the_account_on_file(used):
         ("booked",),
     ]
     assert flagged(used, "Invoices") == [4, 5]
-    asked = [question_id(execution_id, "approve") for execution_id in used.executions()[1::4]]
+    asked = [format_approval_step_id(execution_id, "approve") for execution_id in used.executions()[1::4]]
     titles = [used.client.decisions.question(each).title for each in asked]
     assert titles == ["ANOTHER BANK ACCOUNT: Book 119.5 EUR for Rice Mill?", "Book 57 EUR for Rice Mill?"]
 

@@ -8,12 +8,12 @@ from urllib.parse import unquote_to_bytes
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.api.senders.challenges import challenge
+from node.api.senders.challenges import challenge_reply
+from node.api.senders.cloud_events import EventInvalid, read_events
 from node.api.senders.deliveries import read_delivery
-from node.api.senders.events import EventInvalid, read_events
-from node.api.senders.posted import PostedTooMuch, header_map
-from node.api.senders.signatures import SignatureInvalid, check
-from workflow.codec import decode, encode
+from node.api.senders.parsing import TooManyFormFields, header_map
+from node.api.senders.signatures import SignatureInvalid, verify_signature
+from node.language.codec import decode, encode
 
 SCHEMES = ("github", "stripe", "slack", "standard-webhooks")
 NAMES = (
@@ -68,8 +68,8 @@ def test_whatever_is_posted_is_read_or_refused(
     with suppress(EventInvalid):
         for each in read_events(headers, body):
             encode(each.as_value())
-    with suppress(SignatureInvalid, PostedTooMuch):
-        challenge(scheme, ["AAAA"], method, headers, query, body, 0)
+    with suppress(SignatureInvalid, TooManyFormFields):
+        challenge_reply(scheme, ["AAAA"], method, headers, query, body, 0)
     with suppress(SignatureInvalid):
-        check(scheme, ["AAAA"], headers, body, 0)
+        verify_signature(scheme, ["AAAA"], headers, body, 0)
         raise AssertionError("nobody has signed this")

@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from node.api.replies import Reply
-from node.api.senders.challenges import challenge
-from node.api.senders.signatures import Scheme, SignatureInvalid
+from node.api.responses.replies import Reply
+from node.api.senders.challenges import challenge_reply
+from node.api.senders.signatures import SignatureInvalid, SignatureScheme
 from tests.transcripts import transcribed
 
 NOW = 1531420618.0
@@ -26,11 +26,11 @@ def ask(
     query: str = "",
     body: object = "",
     headers: Mapping[str, str] | None = None,
-    scheme: Scheme | None = None,
+    scheme: SignatureScheme | None = None,
     secrets: Sequence[str] = (),
 ) -> Reply | None:
     content = body.encode() if isinstance(body, str) else json.dumps(body).encode()
-    return challenge(scheme, secrets, method, headers or {}, query, content, NOW)
+    return challenge_reply(scheme, secrets, method, headers or {}, query, content, NOW)
 
 
 def text_of(reply: Reply | None) -> str:

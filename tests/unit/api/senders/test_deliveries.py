@@ -9,10 +9,10 @@ from urllib.parse import quote
 
 import pytest
 
-from node.api.senders.deliveries import Delivery, delivery_id_chars_max, read_delivery
-from node.api.senders.posted import PostedTooMuch
-from node.api.senders.signatures import Scheme
-from workflow.values import Bytes
+from node.api.senders.deliveries import ParsedDelivery, delivery_id_chars_max, read_delivery
+from node.api.senders.parsing import TooManyFormFields
+from node.api.senders.signatures import SignatureScheme
+from node.language.values import Bytes
 
 FORM = "application/x-www-form-urlencoded"
 PUSH = b'{"ref":"refs/heads/main","repository":{"id":1296269}}'
@@ -25,8 +25,8 @@ def deliver(
     headers: Mapping[str, str] | None = None,
     *,
     query: str = "",
-    scheme: Scheme | None = None,
-) -> Delivery:
+    scheme: SignatureScheme | None = None,
+) -> ParsedDelivery:
     typed = {} if content_type is None else {"content-type": content_type}
     return read_delivery(scheme, "POST", typed | dict(headers or {}), query, body)
 
@@ -108,7 +108,7 @@ def test_credentials_do_not_reach_the_workflow() -> None:
 
 def test_a_form_or_query_with_too_many_fields_is_refused() -> None:
     for body, query in ((b"a=1&" * 2000, ""), (b"", "a&" * 2000)):
-        with pytest.raises(PostedTooMuch, match="form_fields_max"):
+        with pytest.raises(TooManyFormFields, match="form_fields_max"):
             deliver(body, FORM, query=query)
 
 
@@ -148,7 +148,7 @@ SLACK = b'{"type": "event_callback", "event_id": "Ev08MFMKH6"}'
     ],
 )
 def test_a_repeated_delivery_is_known_by_what_its_sender_repeats(
-    scheme: Scheme | None, headers: dict[str, str], body: bytes, id_: str | None
+    scheme: SignatureScheme | None, headers: dict[str, str], body: bytes, id_: str | None
 ) -> None:
     assert deliver(body, headers=headers, scheme=scheme).id == id_
     assert deliver(body, headers=headers).id == id_

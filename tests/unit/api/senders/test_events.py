@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from node.api.senders.events import (
-    Event,
+from node.api.senders.cloud_events import (
+    CloudEvent,
     EventInvalid,
     attribute_chars_max,
     attributes_max,
     read_events,
 )
+from node.language.values import Bytes
 from tests.transcripts import Transcribed, transcribed
-from workflow.values import Bytes
 
 ATTRIBUTES = {
     "id": "A-1",
@@ -27,17 +27,17 @@ ATTRIBUTES = {
 JSON = "application/json; charset=utf-8"
 STRUCTURED = "application/cloudevents+json; charset=utf-8"
 BATCH = "application/cloudevents-batch+json; charset=utf-8"
-PAID = Event(id="A-1", source="/shop", type="shop.order.paid", time="2027-03-04T05:06:07.000Z")
+PAID = CloudEvent(id="A-1", source="/shop", type="shop.order.paid", time="2027-03-04T05:06:07.000Z")
 
 
-def in_headers(body: bytes = b"", content_type: str = JSON, **more: str | None) -> Event:
+def in_headers(body: bytes = b"", content_type: str = JSON, **more: str | None) -> CloudEvent:
     """Binary mode."""
     attributes = {f"ce-{name}": value for name, value in {**ATTRIBUTES, **more}.items() if value is not None}
     [event] = read_events({**attributes, "content-type": content_type}, body)
     return event
 
 
-def in_json(content_type: str = STRUCTURED, **more: object) -> Event:
+def in_json(content_type: str = STRUCTURED, **more: object) -> CloudEvent:
     """Structured mode."""
     [event] = read_events({"content-type": content_type}, json.dumps({**ATTRIBUTES, **more}).encode())
     return event
@@ -122,7 +122,7 @@ def test_percent_codes_that_are_no_utf_8_are_refused(subject: str) -> None:
 
 def test_attributes_that_are_null_or_empty_are_not_set() -> None:
     empty = {"subject": None, "time": None, "datacontenttype": None, "tracestate": None, "data_base64": None}
-    bare = Event(id="A-1", source="/shop", type="shop.order.paid")
+    bare = CloudEvent(id="A-1", source="/shop", type="shop.order.paid")
     assert in_json(**empty) == in_json(**dict.fromkeys(empty, "") | {"data_base64": None}) == bare
     assert in_headers(b"", "", subject="", time="") == bare
 
@@ -134,13 +134,13 @@ def test_a_text_in_json_is_not_read_once_more() -> None:
 
 @pytest.mark.parametrize("content_type", [BATCH, STRUCTURED, "application/json", ""])
 def test_a_batch_has_several_events_or_none(content_type: str) -> None:
-    def read(*events: object, **more: int) -> list[Event]:
+    def read(*events: object, **more: int) -> list[CloudEvent]:
         return read_events({"content-type": content_type}, json.dumps(events).encode(), **more)
 
     other = {**ATTRIBUTES, "id": "A-2", "time": None, "data_base64": "AP8Q"}
     assert read(ATTRIBUTES, other) == [
         PAID,
-        Event(id="A-2", source="/shop", type="shop.order.paid", data=Bytes(b"\x00\xff\x10")),
+        CloudEvent(id="A-2", source="/shop", type="shop.order.paid", data=Bytes(b"\x00\xff\x10")),
     ]
     assert read() == []
     assert len(read(*[ATTRIBUTES] * 3, batch_max=3)) == 3

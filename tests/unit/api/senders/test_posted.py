@@ -8,18 +8,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.api.senders.posted import (
-    PostedTooMuch,
-    fields_of,
+from node.api.senders.parsing import (
+    TooManyFormFields,
     form_fields_max,
     header_map,
-    parts_of,
+    parse_body,
+    parse_body_leniently,
+    parse_multipart,
+    parse_urlencoded,
     percent_decoded,
-    value_anyhow,
-    value_of,
 )
-from workflow.level2.http_forms import content
-from workflow.values import Bytes
+from node.language.v2.steps.http_request_bodies import encode_request_body
+from node.language.values import Bytes
 
 
 def test_headers_have_small_names_and_one_text_each() -> None:
@@ -61,7 +61,7 @@ RUSSIAN = '<?xml version="1.0" encoding="koi8-r"?><a>да</a>'
     ],
 )  # fmt: skip
 def test_a_body_is_read_by_its_type(body: bytes, content_type: str, value: object) -> None:
-    assert value_of(body, content_type) == value
+    assert parse_body(body, content_type) == value
 
 
 @pytest.mark.parametrize(
@@ -76,8 +76,8 @@ def test_a_body_is_read_by_its_type(body: bytes, content_type: str, value: objec
 )
 def test_what_is_wrongly_called_json_can_still_be_had(body: bytes, value: object) -> None:
     with pytest.raises(ValueError):
-        value_of(body, "application/json")
-    assert value_anyhow(body, "application/json") == value
+        parse_body(body, "application/json")
+    assert parse_body_leniently(body, "application/json") == value
 
 
 # --- fields --------------------------------------------------------------------------------------------------
@@ -102,7 +102,7 @@ def test_what_is_wrongly_called_json_can_still_be_had(body: bytes, value: object
     ],
 )
 def test_fields_of_queries_and_forms(encoded: str, content_type: str, fields: object) -> None:
-    assert fields_of(encoded.encode(), content_type) == fields
+    assert parse_urlencoded(encoded.encode(), content_type) == fields
 
 
 @given(st.binary() | st.text("%=2543aAfFgG\r\n _").map(str.encode))
@@ -111,13 +111,16 @@ def test_percent_codes_are_read_as_by_the_standard_library(data: bytes) -> None:
 
 
 def test_a_form_may_have_a_thousand_fields() -> None:
-    assert len(fields_of(b"&".join(b"%d=1" % number for number in range(form_fields_max)))) == form_fields_max
-    with pytest.raises(PostedTooMuch, match="form_fields_max"):
-        fields_of(b"&" * form_fields_max)
+    assert (
+        len(parse_urlencoded(b"&".join(b"%d=1" % number for number in range(form_fields_max))))
+        == form_fields_max
+    )
+    with pytest.raises(TooManyFormFields, match="form_fields_max"):
+        parse_urlencoded(b"&" * form_fields_max)
     part = b'--b\r\nContent-Disposition: form-data; name="a"\r\n\r\n1\r\n'
-    assert parts_of(part * form_fields_max + b"--b--\r\n") == {"a": ["1"] * form_fields_max}
-    with pytest.raises(PostedTooMuch, match="form_fields_max"):
-        parts_of(part * (form_fields_max + 1) + b"--b--\r\n")
+    assert parse_multipart(part * form_fields_max + b"--b--\r\n") == {"a": ["1"] * form_fields_max}
+    with pytest.raises(TooManyFormFields, match="form_fields_max"):
+        parse_multipart(part * (form_fields_max + 1) + b"--b--\r\n")
 
 
 # --- multipart/form-data ---------------------------------------------------------------------------------------
@@ -136,9 +139,9 @@ def test_forms_of_the_http_step_arrive_as_they_were_sent() -> None:
         "order": {"id": 7.0},
         "tags": ["a", "b"],
     }
-    carried = content({"multipart": sent}, "")
+    carried = encode_request_body({"multipart": sent}, "")
     assert carried is not None
-    assert parts_of(carried[0]) == sent
+    assert parse_multipart(carried[0]) == sent
 
 
 @pytest.mark.parametrize(
@@ -156,11 +159,11 @@ def test_forms_of_the_http_step_arrive_as_they_were_sent() -> None:
 )
 def test_names_of_files_are_read_as_clients_write_them(said: str, name: str | None) -> None:
     part = f"Content-Disposition: form-data; {said}; name=f\r\nContent-Type: text/csv\r\n\r\na;b"
-    assert parts_of(form(part)) == {"f": Bytes(b"a;b", "text/csv", name)}
+    assert parse_multipart(form(part)) == {"f": Bytes(b"a;b", "text/csv", name)}
 
 
 def test_a_field_that_is_wrongly_called_json_is_a_text() -> None:
-    assert parts_of(
+    assert parse_multipart(
         form("CONTENT-DISPOSITION: FORM-DATA; NAME=f\r\ncontent-type: application/json\r\n\r\na;b")
     ) == {"f": "a;b"}
 
@@ -171,12 +174,17 @@ def test_a_form_is_read_without_the_boundary_of_its_type_and_with_plain_line_end
         'Content-Disposition: form-data; name="b"\r\n\r\n',
     )
     assert (
-        parts_of(one) == parts_of(b"\r\n" + one) == parts_of(one.replace(b"\r", b"")) == {"a": "1", "b": ""}
+        parse_multipart(one)
+        == parse_multipart(b"\r\n" + one)
+        == parse_multipart(one.replace(b"\r", b""))
+        == {"a": "1", "b": ""}
     )
-    assert parts_of(form('Content-Disposition: form-data; name="f"; filename=""\r\n\r\n')) == {"f": None}
-    assert parts_of(form()) == {}
+    assert parse_multipart(form('Content-Disposition: form-data; name="f"; filename=""\r\n\r\n')) == {
+        "f": None
+    }
+    assert parse_multipart(form()) == {}
 
 
 @pytest.mark.parametrize("body", [b"", b"a=1", b"--", b"--b", b'{"a": 1}', b"-" * 1000])
 def test_other_bodies_are_no_form(body: bytes) -> None:
-    assert parts_of(body) is None
+    assert parse_multipart(body) is None

@@ -10,17 +10,17 @@ from typing import Any, NamedTuple
 import pytest
 
 from node.api.senders.signatures import (
-    Scheme,
     SignatureInvalid,
-    check,
+    SignatureScheme,
     check_scheme,
     signature_chars_max,
+    verify_signature,
 )
 from tests.transcripts import Transcribed, transcribed
 
 
 class Request(NamedTuple):
-    scheme: Scheme
+    scheme: SignatureScheme
     secret: str
     headers: dict[str, str]
     body: bytes
@@ -29,7 +29,7 @@ class Request(NamedTuple):
     def check(
         self,
         *,
-        scheme: Scheme | None = None,
+        scheme: SignatureScheme | None = None,
         secrets: list[str] | None = None,
         headers: Mapping[str, str | None] | None = None,
         body: bytes | None = None,
@@ -39,7 +39,7 @@ class Request(NamedTuple):
         sent = {
             name: value for name, value in {**self.headers, **(headers or {})}.items() if value is not None
         }
-        check(
+        verify_signature(
             scheme or self.scheme,
             [self.secret] if secrets is None else secrets,
             sent,
@@ -231,9 +231,9 @@ def test_svix_has_its_own_names_for_the_headers_of_standard_webhooks() -> None:
 
 def test_a_secret_in_the_header_authorization_may_follow_bearer() -> None:
     for sent in ("s3cret", "Bearer s3cret", "bearer s3cret"):
-        check({"header": "Authorization"}, ["s3cret"], {"authorization": sent}, b"", 0)
+        verify_signature({"header": "Authorization"}, ["s3cret"], {"authorization": sent}, b"", 0)
     with pytest.raises(SignatureInvalid, check=transcribed("authorization")):
-        check({"header": "Authorization"}, ["s3cret"], {"authorization": "Basic s3cret"}, b"", 0)
+        verify_signature({"header": "Authorization"}, ["s3cret"], {"authorization": "Basic s3cret"}, b"", 0)
 
 
 @pytest.mark.parametrize(

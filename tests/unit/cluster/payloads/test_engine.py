@@ -12,36 +12,38 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from node.api.questions import Signal
-from node.api.render import value_json
-from node.cluster.forward import ClusterEngine
+from node.api.responses.render import value_json
+from node.api.shared.queries import SendSignal
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.payloads.engine import PayloadEngine
-from node.cluster.payloads.outbox import Outbox
+from node.cluster.payloads.outbox import ResultOutbox
 from node.cluster.payloads.pool import PayloadPool
 from node.cluster.payloads.service import PayloadService
-from node.cluster.payloads.sources import FileSource, Source
+from node.cluster.payloads.sources import FileSource, PayloadSource
 from node.cluster.payloads.store import ObjectStore
-from node.cluster.vault_keeper import KeyMissing
+from node.cluster.rpc.forwarding import ClusterEngine
+from node.cluster.vault_manager import KeyMissing
 from node.coordinator.engine import ExecutionView
 from node.errors import NotFound, OutcomeUnknown, Overloaded, StorageFull, TooLarge, Unavailable
-from node.features.dead_letters.questions import GetLetter
-from node.features.dead_letters.views import LetterView
-from node.features.steering.questions import Cancel
-from node.values.binding import bind_beside_references
-from node.values.in_runner import PayloadLost, RunnerPayloads, outbox_path
-from node.values.names import with_names
+from node.features.dead_letters.queries import GetDeadLetter
+from node.features.dead_letters.views import DeadLetterView
+from node.features.executions.control.queries import CancelExecution
+from node.language import codec
+from node.language.messages import SegmentResult, Task, Wait
+from node.values.encrypted_format import wrap_encrypted_body
+from node.values.input_binding import bind_opaque_inputs
+from node.values.json_references import with_json_references
 from node.values.references import (
     CHUNK_BYTES,
     VALUE_INLINE_MAX,
-    Reference,
-    find,
+    PayloadReference,
+    find_references,
     manifest_of,
     object_of,
     object_path,
     reference_of,
 )
-from node.values.sealed import extension
+from node.values.runner_payloads import PayloadLost, RunnerPayloads, outbox_path
 from node.worker.messages import LostCode, TaskFrame, TaskKey, TaskOutcome
 from tests.formats import sample
 from tests.forward_rig import Wires
@@ -50,8 +52,6 @@ from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import chain, done
 from tests.unit.coordinator.rig import Rig, running
 from tests.waiting import until
-from workflow import codec
-from workflow.messages import SegmentResult, Task, Wait
 
 BIG = value(2.5)
 encode = msgspec.msgpack.encode
@@ -61,7 +61,7 @@ def pieces(data: bytes) -> list[bytes]:
     return [data[at : at + CHUNK_BYTES] for at in range(0, len(data), CHUNK_BYTES)]
 
 
-def stored(directory: Path, data: bytes) -> Reference:
+def stored(directory: Path, data: bytes) -> PayloadReference:
     store = ObjectStore(directory, reserve_bytes=0)
     for piece in pieces(data):
         store.put(piece)
@@ -87,14 +87,14 @@ def test_a_task_is_filled_wherever_it_names_a_payload(tmp_path: Path) -> None:
     named = stored(tmp_path, BIG).encoded()
     runner = RunnerPayloads(tmp_path)
     inside = b"\x81\xa7payload" + named
-    filled = runner.filled(
+    filled = runner.resolve_references(
         task(inputs={1: named, 2: codec.encode(2.0)}, context=inside, item=b"\x91" + named, resume=inside)
     )
     assert filled.inputs == {1: BIG, 2: codec.encode(2.0)}
     assert filled.context == filled.resume == b"\x81\xa7payload" + BIG
     assert filled.item == b"\x91" + BIG
     plain = task(inputs={1: codec.encode("text")})
-    assert runner.filled(plain) is plain
+    assert runner.resolve_references(plain) is plain
 
 
 def test_a_damaged_or_missing_piece_is_told_and_removed(tmp_path: Path) -> None:
@@ -103,14 +103,14 @@ def test_a_damaged_or_missing_piece_is_told_and_removed(tmp_path: Path) -> None:
     path.write_bytes(b"x" * CHUNK_BYTES)
     for _ in ("damaged", "removed"):
         with pytest.raises(PayloadLost, check=transcribed()):
-            RunnerPayloads(tmp_path).filled(task(context=reference.encoded()))
+            RunnerPayloads(tmp_path).resolve_references(task(context=reference.encoded()))
 
 
 def test_big_outputs_go_to_the_outbox_and_small_ones_stay(tmp_path: Path) -> None:
     stored(tmp_path, b"x")
     edge = codec.encode("x" * (VALUE_INLINE_MAX - 3))
     assert len(edge) == VALUE_INLINE_MAX
-    cut = RunnerPayloads(tmp_path).cut(result(s1=edge, s2=BIG, s3=BIG), "default")
+    cut = RunnerPayloads(tmp_path).offload(result(s1=edge, s2=BIG, s3=BIG), "default")
     assert cut.outputs[1] == edge
     reference = reference_of(cut.outputs[2])
     assert reference == manifest_of(pieces(BIG)).reference
@@ -118,19 +118,19 @@ def test_big_outputs_go_to_the_outbox_and_small_ones_stay(tmp_path: Path) -> Non
     assert [path.name for path in (tmp_path / "outbox").iterdir()] == [reference.hash.hex()]
     assert outbox_path(tmp_path / "outbox", reference.hash).read_bytes() == BIG
     small = result(s1=edge)
-    assert RunnerPayloads(tmp_path).cut(small, "default") is small
+    assert RunnerPayloads(tmp_path).offload(small, "default") is small
 
 
 def test_big_inputs_of_another_execution_go_to_the_outbox_too(tmp_path: Path) -> None:
     stored(tmp_path, b"x")
     request = {"workflow_id": "w", "inputs": {"big": "x" * 70_000, "small": 1.0}, "on_cancel": "cancel"}
     asked = msgspec.structs.replace(result(), wait=Wait(0, "child", data=codec.encode(request)))
-    wait = RunnerPayloads(tmp_path).cut(asked, "default").wait
+    wait = RunnerPayloads(tmp_path).offload(asked, "default").wait
     assert wait is not None
     assert wait.data is not None
-    [reference] = find(wait.data)
+    [reference] = find_references(wait.data)
     named = {"$payload": reference.hash.hex(), "bytes": float(reference.size)}
-    assert codec.decode(with_names(wait.data)) == request | {"inputs": {"big": named, "small": 1.0}}
+    assert codec.decode(with_json_references(wait.data)) == request | {"inputs": {"big": named, "small": 1.0}}
     assert outbox_path(tmp_path / "outbox", reference.hash).read_bytes() == codec.encode("x" * 70_000)
 
 
@@ -138,15 +138,15 @@ def test_big_inputs_of_another_execution_go_to_the_outbox_too(tmp_path: Path) ->
 
 
 def test_answers_name_what_they_do_not_hold() -> None:
-    reference = Reference(b"a" * 32, 70_000, 0xDB)
+    reference = PayloadReference(b"a" * 32, 70_000, 0xDB)
     data = object_of([(codec.encode("a"), reference.encoded()), (codec.encode("b"), codec.encode(1.0))])
     name = {"$payload": "61" * 32, "bytes": 70_000.0}
-    assert codec.decode(with_names(data)) == {"a": name, "b": 1.0}
+    assert codec.decode(with_json_references(data)) == {"a": name, "b": 1.0}
     assert value_json(reference.encoded()) == b'{"$payload":"%s","bytes":70000}' % (b"61" * 32)
 
 
 def test_declared_inputs_are_checked_by_type_and_kept_by_name() -> None:
-    text, items = Reference(b"a" * 32, 70_000, 0xDB), Reference(b"b" * 32, 70_000, 0xDD)
+    text, items = PayloadReference(b"a" * 32, 70_000, 0xDB), PayloadReference(b"b" * 32, 70_000, 0xDD)
     given = object_of(
         [(codec.encode("text"), text.encoded()), (codec.encode("list"), b"\x91" + items.encoded())]
     )
@@ -158,13 +158,13 @@ def test_declared_inputs_are_checked_by_type_and_kept_by_name() -> None:
         seen.append(codec.decode(data))
         return codec.encode(codec.decode(data) | {"more": "default"})
 
-    bound = bind_beside_references(bind, given)
+    bound = bind_opaque_inputs(bind, given)
     assert seen == [{"text": "", "list": [[]]}]
     assert bound is not None
-    assert find(bound) == [text, items]
-    assert codec.decode(with_names(bound))["more"] == "default"
-    assert bind_beside_references(lambda data: data, None) is None
-    assert bind_beside_references(lambda *_: None, given) == given
+    assert find_references(bound) == [text, items]
+    assert codec.decode(with_json_references(bound))["more"] == "default"
+    assert bind_opaque_inputs(lambda data: data, None) is None
+    assert bind_opaque_inputs(lambda *_: None, given) == given
 
 
 # ---- the pool ------------------------------------------------------------------------------------------------------
@@ -203,10 +203,10 @@ class FakeService:
     """A payload service whose transfers end when a test says so."""
 
     def __init__(self, outbox: Path) -> None:
-        self.outbox = Outbox(outbox)
+        self.outbox = ResultOutbox(outbox)
         self.gate = asyncio.Event()
         self.using: list[bytes] = []
-        self.kept: list[Reference] = []
+        self.kept: list[PayloadReference] = []
         self.errors: list[Exception] = []
 
     async def use(self, names: list[bytes], tenant: str) -> None:
@@ -219,7 +219,7 @@ class FakeService:
         for name in names:
             self.using.remove(name)
 
-    async def keep(self, source: Source, *, tenant: str) -> Reference:
+    async def keep(self, source: PayloadSource, *, tenant: str) -> PayloadReference:
         assert isinstance(source, FileSource)
         await self.gate.wait()
         if self.errors:
@@ -254,7 +254,7 @@ def _as_service(fake: Any) -> PayloadService:
     return service
 
 
-NAMED = Reference(b"a" * 32, 70_000, 0xDB)
+NAMED = PayloadReference(b"a" * 32, 70_000, 0xDB)
 KEY: TaskKey = ("x", 0, (), 1)
 
 
@@ -365,7 +365,7 @@ async def test_an_outcome_goes_out_once_what_it_names_is_stored(tmp_path: Path) 
 
 async def test_a_result_is_stored_for_the_tenant_of_its_task(tmp_path: Path) -> None:
     stored(tmp_path, b"x")
-    cut = RunnerPayloads(tmp_path).cut(result(s1=BIG), "acme")
+    cut = RunnerPayloads(tmp_path).offload(result(s1=BIG), "acme")
     bench = Bench(tmp_path / "outbox")
     bench.service.gate.set()
     bench.pool.submit([TaskFrame(task(), "read", "acme")])
@@ -449,7 +449,7 @@ ONE = chain(1)
 class Unreadable:
     """The payloads and keys of a node that can read none of them."""
 
-    has_older_members = can_mark = False
+    has_older_members = can_classify = False
 
     def for_members(self, value: bytes) -> bytes:
         return value
@@ -458,10 +458,10 @@ class Unreadable:
         raise Unavailable("no voter gave a piece of a value")
         yield b""
 
-    async def keep(self, data: bytes, *, tenant: str) -> Reference:
+    async def keep(self, data: bytes, *, tenant: str) -> PayloadReference:
         return manifest_of(pieces(data), tenant).reference
 
-    async def sealer_for_new(self, tenant: str) -> None:
+    async def encryptor_for_new(self, tenant: str) -> None:
         if tenant == "locked":
             raise KeyMissing("this node has no key of tenant locked")
 
@@ -474,7 +474,7 @@ class Unreadable:
         return found, values
 
 
-SEALED = extension(b"\xa0\x7fTNS" + bytes(60))
+SEALED = wrap_encrypted_body(b"\xa0\x7fTNS" + bytes(60))
 
 
 @contextlib.asynccontextmanager
@@ -542,11 +542,11 @@ async def test_a_change_whose_answer_cannot_be_read_is_not_said_to_have_had_no_e
         async def ask(engine: ClusterEngine, question: Any, *, stale: bool = False) -> ExecutionView:
             return replace(view, node_results=results)
 
-        monkeypatch.setattr(ClusterEngine, "ask", ask)
-        assert (await engine.ask(Cancel(view.id))).node_results == results
+        monkeypatch.setattr(ClusterEngine, "call_leader", ask)
+        assert (await engine.call_leader(CancelExecution(view.id))).node_results == results
         results = {"s0": SEALED}
         with pytest.raises(OutcomeUnknown, match=view.id):
-            await engine.ask(Cancel(view.id))
+            await engine.call_leader(CancelExecution(view.id))
 
 
 async def test_a_big_signal_is_one_name_and_a_decision_can_be_judged_without_what_is_big_in_it(
@@ -558,17 +558,17 @@ async def test_a_big_signal_is_one_name_and_a_decision_can_be_judged_without_wha
         sent.append(question.payload)
         raise NotFound("nobody waits")
 
-    monkeypatch.setattr(ClusterEngine, "ask", ask)
+    monkeypatch.setattr(ClusterEngine, "call_leader", ask)
     async with edge(tmp_path, b"\x01") as (_, engine):
         rows = {f"customer {number}": float(number) for number in range(10_000)}
         for payload in (rows, {"approved": True, "comment": "x" * VALUE_INLINE_MAX}):
             with pytest.raises(NotFound):
-                await engine.ask(Signal("e", "go", codec.encode(payload)))
+                await engine.call_leader(SendSignal("e", "go", codec.encode(payload)))
     whole, decision = sent
     assert reference_of(whole) is not None
     assert codec.encode(True) in decision
     assert len(decision) < 200
-    assert len(find(decision)) == 1
+    assert len(find_references(decision)) == 1
 
 
 async def test_what_a_question_is_answered_is_filled_in(
@@ -577,14 +577,14 @@ async def test_what_a_question_is_answered_is_filled_in(
     reference = manifest_of(pieces(BIG)).reference
     given = {"s0": reference.encoded(), "s1": codec.encode(1)}
 
-    async def ask(engine: ClusterEngine, question: Any, *, stale: bool = False) -> LetterView:
-        return replace(sample(LetterView), inputs=given, item=None)
+    async def ask(engine: ClusterEngine, question: Any, *, stale: bool = False) -> DeadLetterView:
+        return replace(sample(DeadLetterView), inputs=given, item=None)
 
     async def read(parts: Any, name: bytes, tenant: str) -> AsyncIterator[bytes]:
         yield BIG
 
-    monkeypatch.setattr(ClusterEngine, "ask", ask)
+    monkeypatch.setattr(ClusterEngine, "call_leader", ask)
     monkeypatch.setattr(Unreadable, "read", read)
     async with edge(tmp_path, b"\x01") as (_, engine):
-        seen = await engine.ask(GetLetter("dl-1", with_inputs=True))
+        seen = await engine.call_leader(GetDeadLetter("dl-1", with_inputs=True))
     assert (seen.inputs, seen.item) == ({"s0": BIG, "s1": codec.encode(1)}, None)

@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from node.cluster.payloads.opening import Opening
+from node.cluster.payloads.value_crypto import ValueCrypto
 from node.errors import RequestInvalid, Unavailable
-from node.features.kv.questions import ListKv, PutKv
+from node.features.kv.queries import ListKv, PutKvMutation
 from node.features.kv.state import CHANGES, VALUES
-from node.values.sealed import CANNOT
+from node.language import codec
+from node.language.values import Bytes
+from node.values.encrypted_format import ENCRYPTED_TEXT_PLACEHOLDER
 from tests.forward_rig import engine_of
 from tests.transcripts import transcribed
 from tests.unit.cluster.test_vault_keeper import Cluster
 from tests.unit.coordinator.rig import running
-from workflow import codec
-from workflow.values import Bytes
 
 FORGED = [f"the probe failed: ⟦sealed:{'a' * 16}.{token}⟧" for token in ("", "a", "abcde", "a" * 40)]
 
@@ -33,21 +33,21 @@ async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
 async def test_a_text_that_only_looks_sealed_keeps_nobody_from_reading_the_others(
     cluster: Cluster, forged: str
 ) -> None:
-    opening = Opening(cluster.leader)
+    opening = ValueCrypto(cluster.leader)
     assert await opening.texts([forged, "plain"], "open") == [forged, "plain"]
-    sealer = await cluster.leader.sealer_for_new("shop")
+    sealer = await cluster.leader.encryptor_for_new("shop")
     assert sealer is not None
-    shown = await opening.texts([forged, sealer.seal_text("said")], "shop")
-    assert shown == [f"the probe failed: {CANNOT}", "said"]
+    shown = await opening.texts([forged, sealer.encrypt_text("said")], "shop")
+    assert shown == [f"the probe failed: {ENCRYPTED_TEXT_PLACEHOLDER}", "said"]
 
 
 async def test_a_value_that_only_looks_sealed_can_be_read(cluster: Cluster) -> None:
-    opening = Opening(cluster.leader)
+    opening = ValueCrypto(cluster.leader)
     plain = [codec.encode({"said": text, "mark": "\x7fTNS"}) for text in FORGED]
     assert await opening.values(plain, "open") == plain
-    sealer = await cluster.leader.sealer_for_new("shop")
+    sealer = await cluster.leader.encryptor_for_new("shop")
     assert sealer is not None
-    sealed = sealer.seal(codec.encode("secret"))
+    sealed = sealer.encrypt(codec.encode("secret"))
     assert await opening.values([sealed], "shop") == [codec.encode("secret")]
     with pytest.raises(Unavailable, check=transcribed()):
         await opening.values([sealed], "open")
@@ -55,7 +55,7 @@ async def test_a_value_that_only_looks_sealed_can_be_read(cluster: Cluster) -> N
 
 async def test_what_enters_is_readable_for_members_of_the_release_before(cluster: Cluster) -> None:
     level = 1
-    opening = Opening(cluster.leader, lambda: level)
+    opening = ValueCrypto(cluster.leader, lambda: level)
     file = codec.encode({"file": Bytes(b"a", "text/plain"), "n": 2**70})
     assert codec.decode(opening.for_members(file)) == {
         "file": {"$bytes": "YQ==", "type": "text/plain"},
@@ -69,10 +69,10 @@ async def test_what_enters_is_readable_for_members_of_the_release_before(cluster
 
 async def test_a_kept_value_is_sealed_and_the_name_of_its_change_does_not_tell_it(cluster: Cluster) -> None:
     leader = cluster.coordinator
-    ask = engine_of(leader, payloads=None, opening=Opening(cluster.leader)).ask
+    ask = engine_of(leader, payloads=None, opening=ValueCrypto(cluster.leader)).call_leader
     secret = codec.encode("a secret")
     for said in ("k/hash of a", "k/hash of a", "k/hash of b", ""):
-        assert (await ask(PutKv("shop", "flag", secret, operation=said))).value == secret
+        assert (await ask(PutKvMutation("shop", "flag", secret, operation=said))).value == secret
     entry = VALUES.of(leader.state).get(("shop", "flag"))
     assert entry is not None
     assert b"secret" not in entry.value

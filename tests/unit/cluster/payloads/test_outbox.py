@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from node.cluster.payloads.outbox import Outbox
+from node.cluster.payloads.outbox import ResultOutbox
 
 
-def leave(outbox: Outbox, name: bytes, *, is_old: bool) -> Path:
+def leave(outbox: ResultOutbox, name: bytes, *, is_old: bool) -> Path:
     """As a runner does, lately or long ago."""
     path = outbox.path(name)
     path.write_bytes(b"a value")
@@ -18,7 +18,7 @@ def leave(outbox: Outbox, name: bytes, *, is_old: bool) -> Path:
 
 
 def test_a_sweep_removes_what_is_old_and_held_by_no_result(tmp_path: Path) -> None:
-    outbox = Outbox(tmp_path)
+    outbox = ResultOutbox(tmp_path)
     held, young, lost = (leave(outbox, name, is_old=name != b"b") for name in (b"a", b"b", b"c"))
     with outbox.holding([b"a"]):
         outbox.sweep(60.0)
@@ -27,7 +27,7 @@ def test_a_sweep_removes_what_is_old_and_held_by_no_result(tmp_path: Path) -> No
 
 
 def test_a_file_that_two_results_hold_stays_until_the_second_is_stored(tmp_path: Path) -> None:
-    outbox = Outbox(tmp_path)
+    outbox = ResultOutbox(tmp_path)
     path = leave(outbox, b"a", is_old=True)
     with outbox.holding([b"a"]):
         with outbox.holding([b"a"]):
@@ -38,7 +38,7 @@ def test_a_file_that_two_results_hold_stays_until_the_second_is_stored(tmp_path:
 
 
 def test_what_a_step_has_put_there_that_is_no_file_does_not_stop_a_sweep(tmp_path: Path) -> None:
-    outbox = Outbox(tmp_path)
+    outbox = ResultOutbox(tmp_path)
     (tmp_path / "a folder").mkdir()
     os.utime(tmp_path / "a folder", (1.0, 1.0))
     (tmp_path / "a link to nothing").symlink_to("nothing")

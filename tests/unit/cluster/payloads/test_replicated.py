@@ -8,48 +8,56 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.cluster.asking import Asker
 from node.cluster.leader_watch import LeaderWatch
 from node.cluster.payloads import wire
 from node.cluster.payloads.service import PayloadService
+from node.cluster.rpc.leader_client import LeaderClient
 from node.coordinator.run import commands as c
 from node.coordinator.settings import Settings
-from node.coordinator.state.access import Quota
-from node.coordinator.state.effects import Accepted, Refused
+from node.coordinator.state.auth.access import Quota
+from node.coordinator.state.effects import CommandRefused, StartAccepted
 from node.coordinator.state.limits import Limits
-from node.coordinator.state.payloads import PayloadLimits, PayloadView
+from node.coordinator.state.resources.payloads import PayloadLimits, PayloadView
 from node.coordinator.state.store.live import LiveStore
 from node.coordinator.state.store.stores import Stores
 from node.errors import RequestInvalid
-from node.values.references import CHUNK_BYTES, MARK, Manifest, Reference, find, manifest_of, object_of
+from node.language import codec
+from node.language.messages import SegmentResult
+from node.values.references import (
+    CHUNK_BYTES,
+    REFERENCE_MARKER,
+    PayloadManifest,
+    PayloadReference,
+    find_references,
+    manifest_of,
+    object_of,
+)
 from tests.cluster_rig import Links, MemoryCalls
 from tests.transcripts import transcribed
 from tests.unit.coordinator.plans import Machine, Seg, chain, done, image, make_plan, spawns, start, waits
 from tests.unit.coordinator.rig import running
-from workflow import codec
-from workflow.messages import SegmentResult
 
 DAY = 86_400.0
 
 
-def manifest(text: bytes = b"value", chunks: int = 1) -> Manifest:
+def manifest(text: bytes = b"value", chunks: int = 1) -> PayloadManifest:
     return manifest_of([bytes([number]) * CHUNK_BYTES for number in range(chunks - 1)] + [text])
 
 
-def pin(m: Manifest, keep_s: float = 100.0) -> c.PinPayload:
+def pin(m: PayloadManifest, keep_s: float = 100.0) -> c.PinPayload:
     return c.PinPayload(m.size, m.head, b"".join(m.chunks), keep_s, m.tenant)
 
 
 def put(
     machine: Machine, text: bytes = b"value", keep_s: float = 100.0, tenant: str = "default"
-) -> Reference:
+) -> PayloadReference:
     """A payload that is stored."""
     m = manifest(text)._replace(tenant=tenant)
     machine.do(pin(m, keep_s), c.PayloadStored(m.reference.hash, keep_s))
     return m.reference
 
 
-def drop(machine: Machine, *references: Reference, after: float = 0.0) -> int:
+def drop(machine: Machine, *references: PayloadReference, after: float = 0.0) -> int:
     found = machine.do(c.DropPayloads([reference.hash for reference in references]), after=after).answers[0]
     assert isinstance(found, int)
     return found
@@ -86,7 +94,7 @@ IMPOSSIBLE = [
 def test_a_payload_that_cannot_be_is_refused(fields: dict[str, object]) -> None:
     machine = Machine()
     answer = machine.do(replace(pin(manifest()), **fields)).answers[0]
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, CommandRefused)
     assert not machine.state.payloads.rows
 
 
@@ -105,7 +113,7 @@ async def test_what_no_payload_can_be_is_not_even_proposed(tmp_path: Path) -> No
             node_id="n1",
             directory=tmp_path / "payloads",
             calls=calls,
-            asker=Asker(calls, LeaderWatch()),
+            leader_client=LeaderClient(calls, LeaderWatch()),
             coordinator=rig.engine,
             voters=lambda: frozenset({"n1"}),
         )
@@ -140,12 +148,12 @@ def test_a_start_that_names_what_is_not_stored_is_refused() -> None:
     context = b"\x81\xa1a" + m.reference.encoded()
     for _ in range(2):
         answer = machine.do(start(plan, context=context, key="k")).answers[0]
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, CommandRefused)
         assert answer.code == "payload_unknown"
         machine.do(pin(m))  # a pin alone is not enough
     assert not machine.state.dedupe, "a refused start keeps no key"
     machine.do(c.PayloadStored(m.reference.hash, 100.0))
-    assert isinstance(machine.do(start(plan, context=context)).answers[0], Accepted)
+    assert isinstance(machine.do(start(plan, context=context)).answers[0], StartAccepted)
 
 
 def test_no_command_brings_a_payload_into_an_execution_of_another_tenant() -> None:
@@ -159,17 +167,17 @@ def test_no_command_brings_a_payload_into_an_execution_of_another_tenant() -> No
 
     gone = manifest(b"gone").reference
     refused = [begin("x", context=each.encoded()) for each in (theirs, gone)]
-    assert isinstance(refused[0], Refused)
-    assert isinstance(refused[1], Refused)
+    assert isinstance(refused[0], CommandRefused)
+    assert isinstance(refused[1], CommandRefused)
     text = refused[1].message.replace(gone.hash.hex(), theirs.hash.hex())
     assert (refused[0].code, refused[0].message) == ("payload_unknown", text), "it tells that it exists"
-    assert isinstance(begin("x", context=own.encoded()), Accepted)
+    assert isinstance(begin("x", context=own.encoded()), StartAccepted)
     for command in (
         c.Signal("x", "go", theirs.encoded()),
         c.SkipStep("x", 0, (), theirs.encoded(), "", "", "k"),
     ):
         answer = machine.do(command).answers[0]
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, CommandRefused)
         assert answer.code == "payload_unknown"
     x = machine.state.executions["x"]
     machine.report(x, 0, done(plan, 0, theirs.encoded()))  # a runner that was broken into
@@ -187,7 +195,7 @@ def test_a_reference_that_lies_about_its_size_or_is_no_value_is_refused() -> Non
     reference = put(machine)
     for context in (reference._replace(size=1).encoded(), reference.encoded() + b"\xc0"):
         answer = machine.do(start(plan, context=context)).answers[0]
-        assert isinstance(answer, Refused)
+        assert isinstance(answer, CommandRefused)
         assert answer.code == "payload_unknown"
 
 
@@ -233,7 +241,7 @@ def test_a_result_or_a_signal_that_names_what_is_not_stored_is_refused() -> None
     x = machine.start(plan)
     gone = manifest().reference.encoded()
     answer = machine.do(c.Signal("x", "go", gone)).answers[0]
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, CommandRefused)
     assert answer.code == "payload_unknown"
     machine.report(x, 0, done(plan, 0, gone))
     assert x.status == "failed"
@@ -256,7 +264,7 @@ def test_limits_refuse(limits: PayloadLimits, code: str) -> None:
         put(machine)
     machine.do(c.Configure(Limits(payloads=limits)))
     answer = machine.do(pin(manifest(b"other"))).answers[0]
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, CommandRefused)
     assert answer.code == code
     assert answer.limit or code == "too_large"
 
@@ -267,7 +275,7 @@ def test_a_tenant_has_no_more_than_its_quota_and_the_others_as_much_as_before() 
     first = put(machine, b"12345", tenant="acme")
     second = manifest(b"54321")._replace(tenant="acme")
     answer = machine.do(pin(second)).answers[0]
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, CommandRefused)
     assert (answer.code, answer.limit) == ("overloaded", "payload_bytes_max")
     assert isinstance(machine.do(pin(second._replace(tenant="umbrella"))).answers[0], PayloadView)
     assert drop(machine, first, after=100.0) == 1
@@ -281,9 +289,9 @@ def test_a_manifest_that_does_not_fit_its_size_is_refused_and_an_unknown_pin_can
         c.PinPayload(0, 0, b"", 1.0),
         c.PinPayload(5, 0, b"a" * 64, 1.0),
     ):
-        assert isinstance(machine.do(command).answers[0], Refused)
+        assert isinstance(machine.do(command).answers[0], CommandRefused)
     answer = machine.do(c.PayloadStored(b"a" * 32, 1.0)).answers[0]
-    assert isinstance(answer, Refused)
+    assert isinstance(answer, CommandRefused)
     assert answer.code == "not_found"
 
 
@@ -319,7 +327,9 @@ def test_what_a_runner_makes_of_a_reference_stops_no_replica() -> None:
     plan = make_plan([Seg(effect="wait"), Seg(after=[0])])
     machine = Machine(plan)
     x = machine.start(plan)
-    machine.report(x, 0, waits(plan, 0, "cache_set", name="k", data=MARK + b"nonsense", duration_s=60.0))
+    machine.report(
+        x, 0, waits(plan, 0, "cache_set", name="k", data=REFERENCE_MARKER + b"nonsense", duration_s=60.0)
+    )
     machine.report(x, 0, done(plan, 0))
     assert not x.payloads
 
@@ -341,7 +351,7 @@ def test_inputs_of_a_sub_workflow_may_name_payloads_and_the_child_keeps_them() -
     machine.do(c.RegisterWorkflow("child", child.hash, "", ""))
     reference = put(machine)
 
-    def asked(named: Reference) -> SegmentResult:
+    def asked(named: PayloadReference) -> SegmentResult:
         inputs = object_of(
             [(codec.encode("big"), named.encoded()), (codec.encode("small"), codec.encode(1.0))]
         )
@@ -352,7 +362,7 @@ def test_inputs_of_a_sub_workflow_may_name_payloads_and_the_child_keeps_them() -
     machine.report(machine.state.executions["x"], 0, asked(reference))
     [started] = [x for x in machine.state.executions.values() if x.parent is not None]
     assert started.context is not None
-    assert find(started.context) == [reference]
+    assert find_references(started.context) == [reference]
     assert set(started.payloads or ()) == {reference.hash}
     assert drop(machine, reference, after=DAY) == 0
     other = machine.start(plan, id="y")
@@ -366,6 +376,9 @@ def test_a_request_for_another_execution_that_only_looks_like_a_reference_stops_
     machine = Machine(plan, child)
     machine.do(c.RegisterWorkflow("child", child.hash, "", ""))
     x = machine.start(plan)
-    bare = [(codec.encode("workflow_id"), codec.encode("child")), (codec.encode("x"), b"\xc4\x07" + MARK)]
+    bare = [
+        (codec.encode("workflow_id"), codec.encode("child")),
+        (codec.encode("x"), b"\xc4\x07" + REFERENCE_MARKER),
+    ]
     machine.report(x, 0, waits(plan, 0, "child", data=object_of(bare)))
     assert len(machine.state.executions) == 2 or x.error is not None

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.worker.connections import inner
+from node.worker.connections import virtual_addresses
 from node.worker.connections.dns import reply_to
-from node.worker.connections.inner import InnerNames
+from node.worker.connections.virtual_addresses import VirtualAddressTable
 from tests.passage_rig import question
 
 KNOWN = {"api.bank.example": "127.64.0.1"}.get
@@ -68,16 +68,16 @@ def test_no_bytes_make_it_fail_or_say_much_more_than_it_heard(kept: int, rest: b
 
 
 def test_no_name_gets_an_address_that_a_rule_names() -> None:
-    names = InnerNames(["127.64.0.1"])
+    names = VirtualAddressTable(["127.64.0.1"])
     assert names.address_of("a") == names.address_of("a") == "127.64.0.2"
-    assert (names.meant_by("127.64.0.1"), names.meant_by("127.64.0.2")) == (("127.64.0.1",), ("a",))
-    assert names.meant_by("127.0.0.1") == ("localhost", "127.0.0.1")
+    assert (names.hosts_for("127.64.0.1"), names.hosts_for("127.64.0.2")) == (("127.64.0.1",), ("a",))
+    assert names.hosts_for("127.0.0.1") == ("localhost", "127.0.0.1")
 
 
 def test_the_address_of_a_forgotten_name_means_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(inner, "remembered_names_max", 2)
-    names = InnerNames()
+    monkeypatch.setattr(virtual_addresses, "remembered_names_max", 2)
+    names = VirtualAddressTable()
     first, second = names.address_of("a"), names.address_of("b")
-    names.meant_by(first)
+    names.hosts_for(first)
     assert names.address_of("c") not in (first, second)
-    assert (names.meant_by(first), names.meant_by(second)) == (("a",), ())
+    assert (names.hosts_for(first), names.hosts_for(second)) == (("a",), ())

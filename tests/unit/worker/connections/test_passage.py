@@ -11,14 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from node.identity.authority import Authority, make_key_and_csr
-from node.worker.connections import gate
-from node.worker.connections import passage as passages
-from node.worker.connections.gate import Gate
-from node.worker.door import StepRefused
-from node.worker.hints import hear
-from node.worker.messages import FromSeen, seen_max
-from node.worker.proxies import Proxies, read_proxies
+from node.identity.authority import CertificateAuthority, make_key_and_csr
+from node.language.steps.base import Settings
+from node.worker.broker.access_broker import StepRefused
+from node.worker.broker.access_hints import handle_access_hint
+from node.worker.connections import authorizer
+from node.worker.connections import egress_proxy as passages
+from node.worker.connections.authorizer import EgressAuthorizer
+from node.worker.http_steps.proxies import Proxies, read_proxies
+from node.worker.messages import FromAccessHint, access_hints_max
 from node.worker.settings import WorkerSettings
 from tests.http_proxy import Proxy, running_proxy
 from tests.passage_rig import (
@@ -34,7 +35,6 @@ from tests.passage_rig import (
 )
 from tests.transcripts import transcribed
 from tests.waiting import until
-from workflow.steps.base import Settings
 
 BANK = permit('Domain::"bank.test:PORT"')
 PUBLIC = "203.0.113.7"  # for documents; it is judged and never connected to
@@ -99,7 +99,7 @@ async def test_a_host_is_judged_as_public_or_not_for_each_of_its_addresses(
 ) -> None:
     rig = DoorRig(rules)
     rig.names["a.test"] = addresses
-    asking = Gate(rig.door, WorkerSettings(language=LOCAL), rig.lookup)
+    asking = EgressAuthorizer(rig.door, WorkerSettings(language=LOCAL), rig.lookup)
     try:
         found = (await asking.admit(rig.visit("pay"), "pay", "a.test", 443, "https")).addresses
     except StepRefused:
@@ -113,7 +113,9 @@ async def test_a_host_is_judged_as_public_or_not_for_each_of_its_addresses(
 async def test_a_name_that_only_the_proxy_knows_is_neither_taken_for_public_nor_for_not(rules: str) -> None:
     rig = DoorRig(rules)
     rig.names["a.test"] = []
-    asking = Gate(rig.door, WorkerSettings(proxies=Proxies(https="http://127.0.0.1:1")), rig.lookup)
+    asking = EgressAuthorizer(
+        rig.door, WorkerSettings(proxies=Proxies(https="http://127.0.0.1:1")), rig.lookup
+    )
     with pytest.raises(StepRefused):
         await asking.admit(rig.visit("pay"), "pay", "a.test", 443, "https")
 
@@ -164,7 +166,7 @@ async def test_the_operators_proxy_is_asked_for_a_tunnel_and_its_no_is_told() ->
 
 @on_a_nodes_loop
 async def test_a_proxy_may_be_spoken_to_by_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    authority = Authority.found("c")
+    authority = CertificateAuthority.create("c")
     key, csr = make_key_and_csr("n1")
     (tmp_path / "pem").write_bytes(key + authority.sign(csr, "n1", role="voter", hosts=["127.0.0.1"]))
     (tmp_path / "ca").write_bytes(authority.ca_cert)
@@ -210,7 +212,7 @@ async def test_a_fault_of_the_node_while_it_connects_costs_that_connection_alone
 async def test_a_connection_is_reset_when_the_rules_permit_it_no_more(
     monkeypatch: pytest.MonkeyPatch, then: str, words: str
 ) -> None:
-    monkeypatch.setattr(passages, "rules_look_s", 0.001)
+    monkeypatch.setattr(passages, "policy_check_interval_s", 0.001)
     shop = permit('Host::"shop.test:PORT"')
     async with passage(BANK + shop) as rig:
         rig.visit("pay")
@@ -249,7 +251,7 @@ async def test_a_marked_connection_is_that_of_one_attempt_and_another_lasts_as_l
         first, second = rig.visit("pay"), rig.visit("pay")
         marked, _ = await rig.connect("bank.test", (first, "pay"))
         await rig.arrived.get()
-        assert [use.visit for use in rig.uses] == [first]
+        assert [use.session for use in rig.uses] == [first]
         unmarked, _ = await rig.connect("bank.test")
         _, server = await rig.arrived.get()
         rig.end(first)
@@ -277,7 +279,7 @@ async def test_a_connection_that_was_not_yet_seen_when_its_step_returned_is_not_
         with socket.create_connection((await rig.resolve("bank.test"), rig.port)) as step:
             step.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
             step.sendall(b"last words")
-        rig.passage.catch_up()
+        rig.passage.accept_pending()
         rig.end(visit)
         rig.passage.close()
         there, _ = await rig.arrived.get()
@@ -316,7 +318,7 @@ async def test_all_steps_together_have_a_bound_too(monkeypatch: pytest.MonkeyPat
 async def test_an_attempt_has_64_names() -> None:
     async with passage(BANK) as rig:
         visit = rig.visit("pay")
-        found = [await rig.resolve(f"n{number}.bank.test") for number in range(gate.names_max + 1)]
+        found = [await rig.resolve(f"n{number}.bank.test") for number in range(authorizer.names_max + 1)]
         assert (len(set(found[:-1]) - {None}), found[-1]) == (64, None)
         assert "(limit: names_max=64)" in rig.refusals[0]
         assert await rig.resolve("n0.bank.test") == found[0]
@@ -348,6 +350,6 @@ def test_a_runner_that_tells_more_than_it_may_is_not_heard(monkeypatch: pytest.M
     rig, asked = DoorRig(permit('Host::"bank.test:443"')), set()
     visit, verdict = rig.visit("pay"), rig.door.verdict
     monkeypatch.setattr(rig.door, "verdict", lambda *it, **more: asked.add(it[3]) or verdict(*it, **more))
-    for port in range(1, 2 * seen_max):
-        hear(rig.door, visit, FromSeen(1, "pay", "connect", "other.test", port))
-    assert len(asked) == seen_max
+    for port in range(1, 2 * access_hints_max):
+        handle_access_hint(rig.door, visit, FromAccessHint(1, "pay", "connect", "other.test", port))
+    assert len(asked) == access_hints_max

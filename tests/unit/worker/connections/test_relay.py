@@ -100,8 +100,8 @@ async def test_a_step_that_closes_without_reading_loses_nothing_that_it_sent() -
 async def test_what_was_on_its_way_when_the_attempt_ended_arrives_and_then_the_end(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    looked, look = asyncio.Event(), relay.Relay._look
-    monkeypatch.setattr(relay.Relay, "_look", lambda self: (look(self), looked.set()))
+    looked, look = asyncio.Event(), relay.ConnectionRelay._check_drained
+    monkeypatch.setattr(relay.ConnectionRelay, "_check_drained", lambda self: (look(self), looked.set()))
     async with connected() as (rig, (step_reads, step), (server_reads, server)):
         written = await fill(step)
         rig.end(rig.visits[0])

@@ -7,17 +7,17 @@ from collections.abc import AsyncIterator
 import pytest
 from aiohttp import web
 
-from node.worker import http_client
-from node.worker.connections import gate
-from node.worker.connections.gate import Gate
-from node.worker.door import StepRefused
-from node.worker.http_client import AiohttpClient
-from node.worker.proxies import read_proxies
+from node.language.steps.base import HttpFailed, HttpRequest, Settings
+from node.worker.broker.access_broker import StepRefused
+from node.worker.connections import authorizer
+from node.worker.connections.authorizer import EgressAuthorizer
+from node.worker.http_steps import client
+from node.worker.http_steps.client import AiohttpClient
+from node.worker.http_steps.proxies import read_proxies
 from node.worker.settings import WorkerSettings
 from tests.http_proxy import running_proxy
 from tests.passage_rig import LOCAL, SERVER, DoorRig, forbid, permit
 from tests.transcripts import transcribed
-from workflow.steps.base import HttpFailed, HttpRequest, Settings
 
 OTHER = "127.0.0.5"
 
@@ -33,7 +33,7 @@ class Rig(DoorRig):
         self.use(WorkerSettings(language=LOCAL))
 
     def use(self, settings: WorkerSettings) -> None:
-        self.door.serve("connect", Gate(self.door, settings, self.lookup).for_request)
+        self.door.register_provider("connect", EgressAuthorizer(self.door, settings, self.lookup).for_request)
         self.client = AiohttpClient(lookup=self.lookup, proxies=settings.proxies)
 
     def rule(self, text: str) -> None:
@@ -51,7 +51,7 @@ class Rig(DoorRig):
         visit = self.visit(http_step="fetch")
 
         async def admit(scheme: str, host: str, port: int) -> list[str]:
-            return await self.door.give(visit, "fetch", "connect", f"{scheme}://{host}:{port}")
+            return await self.door.handle_request(visit, "fetch", "connect", f"{scheme}://{host}:{port}")
 
         request = HttpRequest("GET", f"http://{host}:{self.port}/?{query}", LOCAL)
         return (await self.client(request, admit if is_ruled else None)).body.decode().split()
@@ -99,7 +99,7 @@ async def test_a_connection_that_another_tenant_made_to_a_forbidden_address_is_n
 
 
 async def test_a_name_is_looked_up_again_after_a_while(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gate, "lookup_kept_s", 0.0)
+    monkeypatch.setattr(authorizer, "lookup_cache_s", 0.0)
     await rig.get("bank.test")
     rig.names["bank.test"] = [OTHER]
     assert (await rig.get("bank.test"))[0] == OTHER
@@ -117,14 +117,14 @@ async def test_behind_a_proxy_the_rules_are_asked_about_the_host_and_not_about_t
 @pytest.mark.parametrize("step", ["prepare", ""])
 async def test_only_the_http_step_of_a_task_is_told_addresses(rig: Rig, step: str) -> None:
     with pytest.raises(StepRefused, check=transcribed()):
-        await rig.door.give(rig.visit("prepare"), step, "connect", f"http://bank.test:{rig.port}")
+        await rig.door.handle_request(rig.visit("prepare"), step, "connect", f"http://bank.test:{rig.port}")
 
 
 async def test_behind_a_wall_an_inner_address_is_not_taken_for_localhost(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(http_client, "_lookup_at_the_door", rig.lookup)
-    rig.client, strict = AiohttpClient(is_walled=True), Settings(allow_http=True)
+    monkeypatch.setattr(client, "_lookup_in_sandbox", rig.lookup)
+    rig.client, strict = AiohttpClient(is_sandboxed=True), Settings(allow_http=True)
     assert (await rig.client(HttpRequest("GET", f"http://bank.test:{rig.port}/", strict))).status == 200
     with pytest.raises(HttpFailed, match="localhost addresses are blocked"):
         await rig.client(HttpRequest("GET", f"http://{SERVER}:{rig.port}/", strict))

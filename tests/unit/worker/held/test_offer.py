@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from node.worker.held import groups
-from node.worker.held.groups import Groups, NoGroups
-from node.worker.held.holding import size_offered
-from node.worker.held.machine import cpu_quota, memory_here
+from node.language.messages import ResourceSize
+from node.language.policies.resources import GIB, MIB
+from node.worker.resource_limits import cgroups
+from node.worker.resource_limits.cgroups import CgroupManager, CgroupsUnavailable
+from node.worker.resource_limits.limiter import size_offered
+from node.worker.resource_limits.machine import available_memory_bytes, cpu_quota
 from tests.transcripts import transcribed
-from workflow.messages import Size
-from workflow.resources import GIB, MIB
 
 MACHINE = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
@@ -55,7 +55,7 @@ def test_the_bounds_of_a_service_count_and_those_of_what_it_is_in(tmp_path, path
         "all groups/a.slice/odd.service/cpu.max": "0.5 of 100000",
     }
     process = process_in(tmp_path, f"0::{path}", {"all groups": "/ cgroup2 rw"}, files)
-    assert (cpu_quota(process), memory_here(process)) == (quota, memory)
+    assert (cpu_quota(process), available_memory_bytes(process)) == (quota, memory)
 
 
 def test_a_container_with_version_1_sees_its_own_group_on_top_and_the_bound_above_that(tmp_path):
@@ -70,15 +70,15 @@ def test_a_container_with_version_1_sees_its_own_group_on_top_and_the_bound_abov
             "cpu/cpu.cfs_period_us": "100000",
         },
     )
-    assert (cpu_quota(process), memory_here(process)) == (0.5, 256 * MIB)
-    with pytest.raises(NoGroups, check=transcribed()):
-        Groups(process)
+    assert (cpu_quota(process), available_memory_bytes(process)) == (0.5, 256 * MIB)
+    with pytest.raises(CgroupsUnavailable, check=transcribed()):
+        CgroupManager(process)
 
 
 def test_without_control_groups_it_is_the_machine(tmp_path):
-    assert (cpu_quota(tmp_path), memory_here(tmp_path)) == (math.inf, MACHINE)
-    with pytest.raises(NoGroups, check=transcribed()):
-        Groups(tmp_path)
+    assert (cpu_quota(tmp_path), available_memory_bytes(tmp_path)) == (math.inf, MACHINE)
+    with pytest.raises(CgroupsUnavailable, check=transcribed()):
+        CgroupManager(tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_without_control_groups_it_is_the_machine(tmp_path):
 def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(
     tmp_path, monkeypatch, path, files
 ):
-    monkeypatch.setattr(groups, "_SYSTEMD", tmp_path)
+    monkeypatch.setattr(cgroups, "_SYSTEMD", tmp_path)
     files = {
         "cgroup.procs": "",
         "cgroup.subtree_control": "",
@@ -113,8 +113,8 @@ def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(
     parents = {"self/stat": "9 (a) b) R 7", "7/stat": "7 (sh) S 1"}
     process = process_in(tmp_path, f"0::{path}", {"groups": "/ cgroup2 rw"}, parents | placed)
     before = set(tmp_path.rglob("*"))
-    with pytest.raises(NoGroups, check=transcribed()):
-        Groups(process)
+    with pytest.raises(CgroupsUnavailable, check=transcribed()):
+        CgroupManager(process)
     assert set(tmp_path.rglob("*")) == before
 
 
@@ -122,11 +122,13 @@ def test_a_group_that_is_writable_but_of_no_use_or_not_its_own_is_left_alone(
     ("memory", "slots", "offered_mib"), [(8 * GIB, 2, 7398), (8 * GIB, 1024, 5478), (256 * MIB, 1, 0)]
 )
 def test_a_node_keeps_memory_for_itself_and_no_processor(memory, slots, offered_mib):
-    assert size_offered({}, millicpu=2000, memory=memory, slots=slots) == Size(2000, offered_mib * MIB)
+    assert size_offered({}, millicpu=2000, memory=memory, slots=slots) == ResourceSize(
+        2000, offered_mib * MIB
+    )
 
 
 def test_what_is_stated_is_offered_as_it_is():
     stated = {"tpu": 2, "memory": 8 * GIB, "gpu": 1, "cpu": 500}
-    assert size_offered(stated, millicpu=2000, memory=GIB, slots=1) == Size(
+    assert size_offered(stated, millicpu=2000, memory=GIB, slots=1) == ResourceSize(
         500, 8 * GIB, (("gpu", 1), ("tpu", 2))
     )

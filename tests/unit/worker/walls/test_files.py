@@ -10,10 +10,10 @@ from types import ModuleType
 
 import pytest
 
-from cli.wall_options import with_walls
+from cli.server.sandbox_options import with_sandbox_settings
+from node.worker.sandbox.folders import FolderRefused, WritableFolders
+from node.worker.sandbox.view import FilesystemView, module_paths, why_not_mountable
 from node.worker.settings import WorkerSettings
-from node.worker.walls.folders import FolderRefused, Folders
-from node.worker.walls.view import View, of_modules, problem_of
 from tests.transcripts import Transcribed, transcribed
 
 
@@ -34,8 +34,8 @@ def test_of_a_home_on_the_import_path_only_modules_and_packages_are_there(tmp_pa
     plain.__spec__ = ModuleSpec("plain", None)
     plain.__spec__.submodule_search_locations = [str(tmp_path / "plain")]
     path = [str(tmp_path), str(tmp_path / "site-packages")]
-    wanted = of_modules(path, {"plain": plain}, written=[str(tmp_path / "out")])
-    assert below(tmp_path, View(wanted, []).bound) == ["plain", "shop", "site-packages", "steps.py"]
+    wanted = module_paths(path, {"plain": plain}, written=[str(tmp_path / "out")])
+    assert below(tmp_path, FilesystemView(wanted, []).bound) == ["plain", "shop", "site-packages", "steps.py"]
 
 
 def test_a_folder_that_holds_something_hidden_is_put_together_without_it(tmp_path: Path) -> None:
@@ -43,7 +43,7 @@ def test_a_folder_that_holds_something_hidden_is_put_together_without_it(tmp_pat
     (tmp_path / "app/key").symlink_to("keys/real")
     (tmp_path / "app/short").symlink_to("lib")
     hidden = [str(tmp_path / "app" / name) for name in ("var/data", "key", "not-yet")]
-    view = View([str(tmp_path / "app"), str(tmp_path / "app/var/data/live.db")], hidden)
+    view = FilesystemView([str(tmp_path / "app"), str(tmp_path / "app/var/data/live.db")], hidden)
     assert below(tmp_path, view.bound) == ["app/code.py", "app/lib", "app/var/note"]
     assert view.links == {str(tmp_path / "app/short"): "lib"}
 
@@ -52,22 +52,22 @@ def test_the_links_on_the_way_to_what_is_needed_are_there_too(tmp_path: Path) ->
     make(tmp_path, "python-3.13.1/bin/python", "python-3.13.1/other")
     (tmp_path / "python-3.13").symlink_to("python-3.13.1")
     (tmp_path / "python").symlink_to(tmp_path / "python-3.13/bin/../bin/python")
-    view = View([str(tmp_path / "python"), str(tmp_path / "missing")], [])
+    view = FilesystemView([str(tmp_path / "python"), str(tmp_path / "missing")], [])
     assert below(tmp_path, view.bound) == ["python-3.13.1/bin/python"]
     assert below(tmp_path, list(view.links)) == ["python", "python-3.13"]
 
 
 @pytest.mark.parametrize("path", ["/", "/etc", "/tmp", "/proc/self", "/dev/null", "/no/such"])
 def test_the_operator_is_told_what_cannot_be_added(path: str) -> None:
-    assert path in problem_of(path)
+    assert path in why_not_mountable(path)
 
 
-def folders_in(root: Path, *offers: str) -> Folders:
+def folders_in(root: Path, *offers: str) -> WritableFolders:
     make(root, "app/steps.py", "app/out/old", "files/shop/old", "files/bank/old", "state/data/live.db")
     (root / "files/shop/link").symlink_to(root / "files/bank")
     (root / "short").symlink_to(root / "files")
-    code = View([str(root / "app/steps.py")], [str(root / "state/data")])
-    return Folders([os.path.join(root, offer) for offer in offers], code, [str(root / "app")], None)
+    code = FilesystemView([str(root / "app/steps.py")], [str(root / "state/data")])
+    return WritableFolders([os.path.join(root, offer) for offer in offers], code, [str(root / "app")], None)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,7 @@ def test_other_folders_are_refused_with_the_reason(
 
 def hidden_with(command: str | None) -> tuple[str, ...]:
     options = {"master_key_command": command, "wall_read": (), "wall_write": (), "walled_runners_max": None}
-    return with_walls(WorkerSettings(), options).hidden
+    return with_sandbox_settings(WorkerSettings(), options).hidden
 
 
 @pytest.mark.parametrize("command", ["cat {}", "{}", "open-key --from={}", "sh -c 'base64 -d <{}|head -1'"])

@@ -8,23 +8,27 @@ from contextlib import ExitStack
 
 import pytest
 
-from node.rights.steps import StepJudge
+from node.authorization.step_evaluator import StepPolicyEvaluator
+from node.language.steps.base import NamedClient
+from node.worker.sandbox import socket_handoff
+from node.worker.sandbox.profiles import SandboxPolicy, SandboxWorkload, sandbox_profile_for
 from node.worker.settings import WorkerSettings
-from node.worker.walls import hatch
-from node.worker.walls.cells import Ruling, Work, cell_of
-from workflow.steps.base import NamedClient
 
-JUDGE = StepJudge(['permit (principal, action == Action::"connect", resource == Host::"a.example:443");'])
-WORK = Work("shop", "refund", ("pay_out",), "", "")
+JUDGE = StepPolicyEvaluator(
+    ['permit (principal, action == Action::"connect", resource == Host::"a.example:443");']
+)
+WORK = SandboxWorkload("shop", "refund", ("pay_out",), "", "")
 
 
 def test_tasks_share_a_runner_unless_tenant_client_or_a_store_tells_them_apart() -> None:
-    by_rules, by_name = Ruling(JUDGE, False), Ruling(JUDGE, True)
+    by_rules, by_name = SandboxPolicy(JUDGE, False), SandboxPolicy(JUDGE, True)
     other = WORK._replace(python_steps=("tell",))
-    assert cell_of(by_rules, WORK) == cell_of(by_rules, other)
-    assert cell_of(by_name, WORK) != cell_of(by_name, other)
-    assert cell_of(by_rules, WORK) != cell_of(by_rules, WORK._replace(tenant="bank"))
-    assert cell_of(by_rules, WORK) != cell_of(by_rules, WORK._replace(http_step="call", client="post"))
+    assert sandbox_profile_for(by_rules, WORK) == sandbox_profile_for(by_rules, other)
+    assert sandbox_profile_for(by_name, WORK) != sandbox_profile_for(by_name, other)
+    assert sandbox_profile_for(by_rules, WORK) != sandbox_profile_for(by_rules, WORK._replace(tenant="bank"))
+    assert sandbox_profile_for(by_rules, WORK) != sandbox_profile_for(
+        by_rules, WORK._replace(http_step="call", client="post")
+    )
 
 
 @pytest.mark.parametrize(
@@ -34,8 +38,8 @@ def test_a_runner_gets_the_named_clients_that_its_task_may_use(client: str, give
     settings = WorkerSettings(
         http_clients={name: NamedClient("https://a.example", {}) for name in ("bank", "post")}
     )
-    cell = cell_of(Ruling(JUDGE, False), WORK._replace(http_step="call", client=client))
-    assert list(cell.fitting(settings).http_clients) == given
+    cell = sandbox_profile_for(SandboxPolicy(JUDGE, False), WORK._replace(http_step="call", client=client))
+    assert list(cell.setup_message(settings).http_clients) == given
 
 
 @pytest.fixture
@@ -50,8 +54,8 @@ def sockets(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, socket.socket
         for each in found.values():
             stack.enter_context(each)
         found["resolver"].bind(("127.0.0.1", 0))
-        monkeypatch.setattr(hatch, "RESOLVER", found["resolver"].getsockname())
-        monkeypatch.setattr(hatch, "EVERY_ADDRESS", "127.0.0.1")
+        monkeypatch.setattr(socket_handoff, "RESOLVER", found["resolver"].getsockname())
+        monkeypatch.setattr(socket_handoff, "EVERY_ADDRESS", "127.0.0.1")
         yield found
 
 
@@ -59,7 +63,7 @@ def taken(sockets: dict[str, socket.socket], *names: str) -> int:
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with ours, theirs:
         socket.send_fds(theirs, [b"."], [sockets[name].fileno() for name in names])
-        found = hatch.take_sockets(ours, [sockets["listener"].getsockname()[1]])
+        found = socket_handoff.receive_sockets(ours, [sockets["listener"].getsockname()[1]])
     for each in found:
         each.close()
     return len(found)
@@ -68,5 +72,5 @@ def taken(sockets: dict[str, socket.socket], *names: str) -> int:
 def test_only_the_sockets_that_were_asked_for_are_taken(sockets: dict[str, socket.socket]) -> None:
     assert taken(sockets, "resolver", "listener") == 2
     for rest in ((), ("other port",), ("unix",), ("resolver",), ("listener", "listener")):
-        with pytest.raises(hatch.SocketsInvalid):
+        with pytest.raises(socket_handoff.SocketsInvalid):
             taken(sockets, "resolver", *rest)

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from workflow.payload import load
-from workflow.plan import StepPlan, compile_plan
-from workflow.steps.base import RunState, Services, Suspend
-from workflow.values import Value, from_json, to_json
+from node.language.loading.loader import load
+from node.language.plan import StepPlan, compile_plan
+from node.language.steps.base import RunState, Services, Suspend
+from node.language.values import Value, from_json, to_json
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
 

@@ -12,15 +12,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.steps import uris
+from node.language.steps.base import NamedClient, RunState, Services, Settings, StepFailed
+from node.language.values import from_json
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
 from tests.unit.workflow.level2.test_http import Server, services
-from workflow.findings import findings
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps import uris
-from workflow.steps.base import NamedClient, RunState, Services, Settings, StepFailed
-from workflow.values import from_json
 
 ROOT = Path(__file__).parents[4]
 
@@ -145,7 +145,7 @@ def test_below_a_named_client_all_is_path() -> None:
 
 @given(st.text(st.characters(exclude_categories=("Cs",), exclude_characters="%")))
 def test_whoever_reads_the_address_gets_the_value(value: str) -> None:
-    if value.rstrip("\r\n") in ("", ".") or uris.climbs(value):
+    if value.rstrip("\r\n") in ("", ".") or uris.has_path_traversal(value):
         return
     url = urlsplit(asked("https://h/a/{{ inputs.x }}/b?c=1&q={{ inputs.x }}&d=2", x=value))
     *_, segment, end = url.path.split("/")
@@ -155,7 +155,7 @@ def test_whoever_reads_the_address_gets_the_value(value: str) -> None:
 
 def warnings(url: str) -> list[str]:
     payload = {"language": 2, "nodes": [{"id": "n", "type": "http", "data": {"url": url}}]}
-    return [f"{found.path}: {found.message}" for found in findings(compile_plan(load(payload)))]
+    return [f"{found.path}: {found.message}" for found in lint_workflow(compile_plan(load(payload)))]
 
 
 def test_validate_warns_of_values_that_may_be_more_than_one_part() -> None:

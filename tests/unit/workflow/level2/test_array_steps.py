@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from node.values.error_texts import normal_text
+from node.language.steps.base import RunState, StepFailed
+from node.language.v2.value_previews import describe_element, preview_value
+from node.language.values import Bytes
+from node.values.error_texts import normalize_error_text
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.level2.beginnings import beginning_of, element_text
-from workflow.steps.base import RunState, StepFailed
-from workflow.values import Bytes
 
 ROWS = [{"g": "a", "n": 1}, {"g": "b", "n": 2}, {"g": "a", "n": 3}]
 
@@ -173,12 +173,12 @@ def test_an_error_names_the_element(kind: str, data: dict[str, Any], says: Trans
     ],
 )
 def test_the_beginning_of_a_value_is_short_and_of_one_line(value: Any, text: str) -> None:
-    assert beginning_of(value) == text
+    assert preview_value(value) == text
 
 
 def test_errors_of_other_elements_are_alike_for_dead_letters() -> None:
     texts = {
-        normal_text(f"map.expression at {element_text(at, item)}: division by zero")
+        normalize_error_text(f"map.expression at {describe_element(at, item)}: division by zero")
         for at, item in enumerate([5.0, "it's", {"a": [1.0, "x"]}, ["`"], None, "x" * 500, {"b": "y" * 90}])
     }
     assert len(texts) == 1

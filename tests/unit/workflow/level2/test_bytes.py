@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import StepFailed
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.values import Bytes, to_json
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import ExpressionError, Scope
-from workflow.steps.base import StepFailed
-from workflow.values import Bytes, to_json
 
 FILES = {
     "logo": Bytes(b"\x89PNG", "image/png", "logo.png"),
@@ -21,7 +21,7 @@ FILES = {
 
 
 def value(text: str) -> Any:
-    return compile_expression(text).evaluate(Scope({"input": FILES}, current=FILES))
+    return compile_expression(text).evaluate(ExpressionScope({"input": FILES}, current=FILES))
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
+from node.language.v2.steps.control import caught_error, error_value, run_retry, run_timeout, run_try_catch
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import NOW, resumed, run_step, wait_of
-from workflow.level2.control import caught_error, error_value, run_retry, run_timeout, run_try_catch
-from workflow.steps.base import RunState, Services, Step, StepFailed, Suspend
 
 FAILURE = error_value("a", code="http_status", message="503", type="", attempts=3)
 LATE = error_value("a", code="timeout", message="too slow", type="", attempts=1)
@@ -77,8 +77,8 @@ def test_a_wait_that_cannot_be_said_fails(kind: str, data: Any, inputs: Any, mes
 
 
 def loop_step(kind: str, data: dict[str, Any]) -> tuple[Any, Step]:
-    from workflow.level2.types import LEVEL2
-    from workflow.payload import load
+    from node.language.loading.loader import load
+    from node.language.v2.step_types import LEVEL2
 
     definition = load({"language": 2, "nodes": [{"id": "n", "type": kind, "data": data}]})
     return LEVEL2[kind], definition.steps[0]

@@ -14,17 +14,17 @@ from typing import Any
 import pytest
 
 from benchmarks.history import source_of
+from node.language.v2.expressions.functions import FUNCTIONS
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, emulate_release_0_1
+from node.language.v2.expressions.time_zones import zone_names, zone_of
 from tests.transcripts import Transcribed, transcribed
-from workflow.level2.functions import FUNCTIONS
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import ExpressionError, Scope, as_before
-from workflow.level2.zones import zone_names, zone_of
 
 
 def evaluate(text: str) -> Any:
     names = {"zone": "Europe/Berlin", "none": None, "pattern": "YYYY-MM-DD"}
     return compile_expression(text).evaluate(
-        Scope(names, now=lambda: datetime(2026, 7, 1, 22, 30, tzinfo=UTC))
+        ExpressionScope(names, now=lambda: datetime(2026, 7, 1, 22, 30, tzinfo=UTC))
     )
 
 
@@ -178,7 +178,7 @@ def test_an_offset_with_seconds_keeps_the_day_and_the_moment() -> None:
 def test_rows_say_which_calls_a_release_refuses(release: str) -> None:
     """Keys of policies are computed by replicas of both versions: there it has to be known."""
     code = (
-        "import json; from workflow.level2.functions import FUNCTIONS as F;"
+        "import json; from node.language.v2.expressions.functions import FUNCTIONS as F;"
         "print(json.dumps({name: [row.least, row.most] for name, row in F.items()}))"
     )
     done = subprocess.run(
@@ -192,7 +192,7 @@ def test_rows_say_which_calls_a_release_refuses(release: str) -> None:
     for name, row in FUNCTIONS.items():
         least, greatest = known.get(name, (0, -1))
         before = set(range(least, (most if greatest is None else greatest) + 1))
-        now = set(range(row.least, (most if row.most is None else row.most) + 1))
+        now = set(range(row.arguments_min, (most if row.arguments_max is None else row.arguments_max) + 1))
         if release != "0.1.0":
             assert now == before, f"{name}: a call that {release} refuses needs a feature level (ADR 0011)"
             continue
@@ -201,10 +201,10 @@ def test_rows_say_which_calls_a_release_refuses(release: str) -> None:
 
 
 def test_functions_of_dates_answer_as_release_0_1_0_where_replicas_of_both_compute() -> None:
-    token = as_before.set(True)
+    token = emulate_release_0_1.set(True)
     try:
         assert evaluate("formatDate(now(), pattern)") == "YYYY-MM-DD"
         with pytest.raises(ExpressionError, check=transcribed()):
             evaluate("dateDiff(now(), now(), 'month')")
     finally:
-        as_before.reset(token)
+        emulate_release_0_1.reset(token)

@@ -8,12 +8,17 @@ from typing import Any
 
 import pytest
 
+from node.language.v2.expressions import grammar
+from node.language.v2.expressions.functions import FUNCTIONS
+from node.language.v2.expressions.grammar import DEPTH_MAX, TEXT_MAX, compile_expression
+from node.language.v2.expressions.scope import (
+    ExpressionError,
+    ExpressionScope,
+    MissingValue,
+    emulate_release_0_1,
+)
+from node.language.values import JsonNumber, MapSlice
 from tests.transcripts import Transcribed, transcribed
-from workflow.level2 import grammar
-from workflow.level2.functions import FUNCTIONS
-from workflow.level2.grammar import DEPTH_MAX, TEXT_MAX, compile_expression
-from workflow.level2.scope import ExpressionError, Missing, Scope, as_before
-from workflow.values import JsonNumber, MapSlice
 
 INPUT = {
     "age": 30.0,
@@ -32,7 +37,7 @@ INPUT = {
 
 
 def evaluate(text: str, **names: Any) -> Any:
-    scope = Scope(
+    scope = ExpressionScope(
         {"input": INPUT, "item": INPUT, **names},
         current=INPUT,
         nodes={"a": {"x": 1.0}, "b-c": 2.0},
@@ -207,15 +212,15 @@ def test_functions_answer_as_the_release_before_where_replicas_of_both_compute()
         'number("nan").text()': "NaN",
         'formatDate("Sat, 31 Jan 2026 12:00:00 CET")': "2026-01-31T12:00:00Z",
     }
-    token = as_before.set(True)
+    token = emulate_release_0_1.set(True)
     try:
         assert {text: evaluate(text) for text in texts} == texts
     finally:
-        as_before.reset(token)
+        emulate_release_0_1.reset(token)
 
 
 def test_an_error_names_the_place_and_the_text() -> None:
-    with pytest.raises(Missing) as caught:
+    with pytest.raises(MissingValue) as caught:
         evaluate("1 + input.missing")
     assert caught.value.position == 10
     assert str(caught.value) == transcribed("11", "1 + input.missing")
@@ -236,7 +241,7 @@ def test_what_is_missing_is_passed_over_without_a_look_at_all_that_is_there(
 
 def test_a_condition_must_be_true_or_false() -> None:
     with pytest.raises(ExpressionError, check=transcribed()):
-        compile_expression("1 + 1").condition(Scope({}))
+        compile_expression("1 + 1").condition(ExpressionScope({}))
 
 
 def test_values_of_the_originals_types_are_plain_here() -> None:
@@ -259,5 +264,5 @@ def test_names_of_a_function_hide_outer_ones_only_inside_it() -> None:
 
 def test_every_function_has_a_row_that_can_be_shown() -> None:
     for name, row in FUNCTIONS.items():
-        assert row.about, name
-        assert row.most is None or row.least <= row.most
+        assert row.description, name
+        assert row.arguments_max is None or row.arguments_min <= row.arguments_max

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.messages import Concurrency, Fairness, RateLimit
+from node.language.plan import compile_plan
+from node.language.steps.registry import LEVEL1
 from tests.transcripts import transcribed
-from workflow.definition import LoadError
-from workflow.messages import Concurrency, Fairness, RateLimit
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.registry import LEVEL1
 
 
 def payload(policy: dict[str, Any], *, language: int = 2) -> dict[str, Any]:

@@ -7,9 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.transcripts import transcribed
-from tests.unit.workflow.level2.step_runs import NOW, run_step
-from workflow.steps.base import (
+from node.language.steps.base import (
     HttpClient,
     HttpFailed,
     HttpRequest,
@@ -19,6 +17,8 @@ from workflow.steps.base import (
     Settings,
     StepFailed,
 )
+from tests.transcripts import transcribed
+from tests.unit.workflow.level2.step_runs import NOW, run_step
 
 URL = "https://example.com/x"
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from workflow.level2.http_bodies import body_value
-from workflow.steps.base import HttpResponse
-from workflow.values import Bytes
+from node.language.steps.base import HttpResponse
+from node.language.v2.steps.http_response_bodies import body_value
+from node.language.values import Bytes
 
 
 def value(body: bytes, content_type: str) -> Any:

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from node.language.loading.loader import LoadError, load
+from node.language.steps.base import HttpRequest, StepFailed
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.test_http import URL, Server, ask
-from workflow.payload import LoadError, load
-from workflow.steps.base import HttpRequest, StepFailed
 
 PNG = bytes.fromhex("89504e470d0a1a0a0000000d49484452") + bytes(range(256))
 FILE = {"$bytes": "iVBORw0KGgo=", "type": "image/png", "name": 'lo"go.png'}

@@ -6,16 +6,16 @@ from typing import Any
 
 import pytest
 
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.runtime.executor import run_local_async
+from node.language.steps.base import HttpRequest, HttpResponse, Services, Settings
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.templates import StepData
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.test_load import define, node, problems
-from workflow.execute import run_local_async
-from workflow.findings import findings
-from workflow.level2.grammar import compile_expression
-from workflow.level2.scope import ExpressionError, Scope
-from workflow.level2.templates import Data
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import HttpRequest, HttpResponse, Services, Settings
 
 
 def address(signal: str, to: str = "") -> str:
@@ -24,7 +24,7 @@ def address(signal: str, to: str = "") -> str:
 
 @pytest.mark.parametrize("text", ['link("paid")', '"paid".link()', 'link("pa" + "id")'])
 def test_it_gives_the_address_of_a_signal(text: str) -> None:
-    assert compile_expression(text).evaluate(Scope({}, link=address)) == address("paid")
+    assert compile_expression(text).evaluate(ExpressionScope({}, link=address)) == address("paid")
 
 
 @pytest.mark.parametrize(
@@ -45,28 +45,30 @@ def test_it_gives_the_address_of_a_signal(text: str) -> None:
 )
 def test_what_is_no_name_is_refused(text: str, message: Transcribed) -> None:
     with pytest.raises(ExpressionError, check=message):
-        compile_expression(text).evaluate(Scope({}, link=address))
+        compile_expression(text).evaluate(ExpressionScope({}, link=address))
 
 
 def test_it_is_told_whom_it_is_sent_to() -> None:
-    made = compile_expression('link("boss", "ann@example.org")').evaluate(Scope({}, link=address))
+    made = compile_expression('link("boss", "ann@example.org")').evaluate(ExpressionScope({}, link=address))
     assert made == address("boss", "ann@example.org")
 
 
 def test_the_longest_name_is_taken() -> None:
     longest = "x" * 200
-    assert compile_expression(f"link({longest!r})").evaluate(Scope({}, link=address)) == address(longest)
+    assert compile_expression(f"link({longest!r})").evaluate(ExpressionScope({}, link=address)) == address(
+        longest
+    )
 
 
 def test_without_an_execution_there_is_none_and_nothing_hides_that() -> None:
     with pytest.raises(ExpressionError, check=transcribed()):
-        compile_expression('link("paid") ?? "none"').evaluate(Scope({}))
+        compile_expression('link("paid") ?? "none"').evaluate(ExpressionScope({}))
 
 
 def test_it_is_known_from_the_text_of_a_step() -> None:
     def has_links(**data: Any) -> bool:
         fields = define(node("a", "set", **data)).steps[0].data
-        assert isinstance(fields, Data)
+        assert isinstance(fields, StepData)
         return fields.has_links
 
     assert has_links(values={"x": ["{{ link('paid') }}"]})
@@ -79,7 +81,9 @@ def test_a_key_of_a_policy_has_none() -> None:
 
 
 def warnings(*nodes: dict[str, Any]) -> list[str]:
-    return [found.message for found in findings(compile_plan(define(*nodes))) if "link(" in found.message]
+    return [
+        found.message for found in lint_workflow(compile_plan(define(*nodes))) if "link(" in found.message
+    ]
 
 
 def test_an_address_that_no_step_waits_for_is_named() -> None:
@@ -141,5 +145,5 @@ def test_the_link_of_a_question_in_a_loop_is_made_in_that_loop() -> None:
         {"source": "mail", "target": "each"},
         {"source": "each", "sourceHandle": "item", "target": "boss"},
     ]
-    found = findings(compile_plan(load({"language": 2, "nodes": nodes, "edges": edges})))
+    found = lint_workflow(compile_plan(load({"language": 2, "nodes": nodes, "edges": edges})))
     assert "\n".join(each.message for each in found) == transcribed()

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from node.language.definition import Definition, LoadError
+from node.language.loading.loader import load
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.templates import StepData
 from tests.transcripts import Transcribed, transcribed
-from workflow.definition import Definition, LoadError
-from workflow.level2.templates import Data
-from workflow.payload import load
-from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
 
 
 def node(step_id: str, kind: str, **data: Any) -> dict[str, Any]:
@@ -212,7 +212,7 @@ def test_numbers_are_floats_and_templates_and_expressions_are_compiled() -> None
         node("a", "set", values={"n": 1, "t": "{{ node.b.x + inputs.y }}"}, label="{{ no template")
     )
     data = definition.steps[0].data
-    assert isinstance(data, Data)
+    assert isinstance(data, StepData)
     assert type(data["values"]["n"]) is float
     assert [sorted(expression.nodes) for expression in data.expressions] == [["b"]]
 

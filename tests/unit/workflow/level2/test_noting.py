@@ -2,13 +2,13 @@
 
 import pytest
 
-from workflow.level2 import noting
-from workflow.level2.functions import FUNCTIONS
-from workflow.level2.grammar import compile_expression
-from workflow.level2.noting import NotingScope
-from workflow.level2.scope import Scope
-from workflow.level2.traces import UNKNOWN
-from workflow.values import from_json
+from node.language.v2.expressions.functions import FUNCTIONS
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionScope
+from node.language.v2.lineage import tracer
+from node.language.v2.lineage.tracer import TracingScope
+from node.language.v2.lineage.traces import UNKNOWN
+from node.language.values import from_json
 
 ROWS = [{"p": 3, "ok": True, "g": "a"}, {"p": 1, "ok": False, "g": "b"}, {"p": 2, "ok": True, "g": "a"}]
 
@@ -18,11 +18,13 @@ def scope():
         {"a": 1, "b": 2, "no": None, "yes": True, "k": "y", "o": {"x": 5, "y": 6}, "rows": ROWS}
     )
     current = {"value": 7.0}
-    return Scope({**names, "input": current, "same": [5.0] * 3}, current=current, nodes={"s-1": {"t": [8.0]}})
+    return ExpressionScope(
+        {**names, "input": current, "same": [5.0] * 3}, current=current, nodes={"s-1": {"t": [8.0]}}
+    )
 
 
 def paths(trace):
-    return " ".join(".".join(map(str, each.path)) for each in trace.made_of(1000))
+    return " ".join(".".join(map(str, each.path)) for each in trace.iter_sources(1000))
 
 
 @pytest.mark.parametrize(
@@ -73,35 +75,37 @@ def paths(trace):
     ],
 )
 def test_only_what_went_into_a_part_is_named(text, keys, read):
-    trace = NotingScope(scope()).noted(text)
+    trace = TracingScope(scope()).trace_expression(text)
     assert trace.value == compile_expression(text).evaluate(scope())
     assert paths(trace.at(keys)) == read
 
 
 def test_every_function_that_takes_another_is_one_of_those_that_are_followed():
     followed = {"map", "filter", "find", "any", "all", "reduce", "sort", "unique", "groupBy", "keyBy"}
-    assert {name for name, row in FUNCTIONS.items() if row.calls} == followed
+    assert {name for name, row in FUNCTIONS.items() if row.lambda_positions} == followed
 
 
 def test_a_part_has_the_text_that_computes_it():
-    assert NotingScope(scope()).noted("{x: a - b, y: 1}").part("x").text == "a - b"
+    assert TracingScope(scope()).trace_expression("{x: a - b, y: 1}").part("x").text == "a - b"
 
 
 def test_templates_are_followed_field_by_field():
-    trace = NotingScope(scope()).filled({"to": ["{{ o.x }}", "{{ a }} of {{ b }}"], "fixed": "text"})
+    trace = TracingScope(scope()).trace_data({"to": ["{{ o.x }}", "{{ a }} of {{ b }}"], "fixed": "text"})
     assert trace.value == {"to": [5, "1 of 2"], "fixed": "text"}
     assert [paths(trace.at(keys)) for keys in (("to", 0), ("to", 1), ("fixed",))] == ["o.x", "a b", ""]
 
 
 def test_an_expression_that_fails_names_what_it_had_read():
-    trace = NotingScope(scope()).noted("a + now() + b")
+    trace = TracingScope(scope()).trace_expression("a + now() + b")
     assert (trace.value, paths(trace)) == (UNKNOWN, "a")
 
 
 @pytest.mark.parametrize("count", [3000, 3001])
 def test_a_long_chain_is_followed_up_to_the_bound_on_function_bodies(count, monkeypatch):
-    monkeypatch.setattr(noting, "NOTED_CALLS_MAX", 3000)
-    trace = NotingScope(Scope({"all": [1.0] * count})).noted("all.reduce((t, x) => t + x, 0)")
+    monkeypatch.setattr(tracer, "TRACED_CALLS_MAX", 3000)
+    trace = TracingScope(ExpressionScope({"all": [1.0] * count})).trace_expression(
+        "all.reduce((t, x) => t + x, 0)"
+    )
     assert (trace.value is UNKNOWN) == (count > 3000)
-    assert list(trace.made_of(10**6))[-1].path == ("all", 2999)
-    assert list(trace.made_of(100))[-1] is None
+    assert list(trace.iter_sources(10**6))[-1].path == ("all", 2999)
+    assert list(trace.iter_sources(100))[-1] is None

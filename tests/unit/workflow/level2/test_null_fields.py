@@ -9,16 +9,24 @@ from typing import Any
 
 import pytest
 
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.steps.base import (
+    HttpRequest,
+    HttpResponse,
+    RunState,
+    Services,
+    Settings,
+    StepFailed,
+    StepType,
+)
+from node.language.steps.registry import LEVEL1
+from node.language.v2.shapes import DataField
+from node.language.v2.step_types import LEVEL2, SHAPES
+from node.language.values import Value, from_json, to_json
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import NOW
-from workflow.definition import LoadError
-from workflow.level2.shapes import DataField
-from workflow.level2.types import LEVEL2, SHAPES
-from workflow.payload import load
-from workflow.plan import compile_plan
-from workflow.steps.base import HttpRequest, HttpResponse, RunState, Services, Settings, StepFailed, StepType
-from workflow.steps.registry import LEVEL1
-from workflow.values import Value, from_json, to_json
 
 OWN = {"charge": StepType("charge", (), "pure", lambda step, inputs, state, services: dict(step.data or {}))}
 

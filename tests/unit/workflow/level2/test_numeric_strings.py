@@ -7,16 +7,16 @@ from uuid import uuid4
 
 import pytest
 
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import load
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_local
+from node.language.steps.base import RunState, StepFailed, StepParameters, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.numeric_strings import JOINED, ORDERED, UNEQUAL
+from node.language.v2.expressions.scope import ExpressionScope
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.execute import run_local
-from workflow.findings import findings
-from workflow.level2.grammar import compile_expression
-from workflow.level2.numeric_strings import JOINED, ORDERED, UNEQUAL
-from workflow.level2.scope import Scope
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import Parameters, RunState, StepFailed, StepType
-from workflow.steps.registry import LEVEL1
 
 
 def plan_of(*steps: tuple[str, dict[str, Any]], registry: Any = LEVEL1, **more: Any) -> Plan:
@@ -75,7 +75,7 @@ def expression(text: str) -> tuple[str, dict[str, Any]]:
 def test_an_operation_warns_if_it_treats_a_numeric_string_as_text(
     text: str, result: Any, warning: str | None
 ) -> None:
-    scope = Scope({})
+    scope = ExpressionScope({})
     assert compile_expression(text).evaluate(scope) == result
     assert scope.warnings == ({warning} if warning else set())
 
@@ -96,7 +96,7 @@ def test_an_expression_in_a_url_warns() -> None:
 
 @pytest.mark.parametrize(("text", "work"), [("1 + 2", 1), ("1 < 2", 1), ("'a' == 'b'", 1), ("1 > 2", 0)])
 def test_operators_count_the_work_of_a_policy_key_as_released_versions_do(text: str, work: int) -> None:
-    scope = Scope({})
+    scope = ExpressionScope({})
     scope.work_left = 10
     compile_expression(text).evaluate(scope)
     assert scope.work_left == 10 - work
@@ -131,7 +131,7 @@ INPUTS = {
 
 
 def warned_paths(*steps: tuple[str, dict[str, Any]], **more: Any) -> list[str]:
-    return [found.path for found in findings(plan_of(*steps, inputs=INPUTS, **more))]
+    return [found.path for found in lint_workflow(plan_of(*steps, inputs=INPUTS, **more))]
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_validation_follows_types_between_steps(source: Any, text: str, warns: b
 
 def test_validation_uses_the_result_annotation_of_a_python_step() -> None:
     result = {"type": "object", "properties": {"total": {"type": "string"}}}
-    parameters = Parameters("none", "", False, (), False, result=result)
+    parameters = StepParameters("none", "", False, (), False, result=result)
     own = StepType("bill", (), "pure", lambda *_: None, needs_data=False, parameters=parameters)
     paths = warned_paths(("bill", {}), expression("node.s0.total + 1"), registry={**LEVEL1, "bill": own})
     assert paths == ["nodes[1].data"]

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.messages import SegmentPlan
+from node.language.plan import Plan, compile_plan
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.plan import ITEM, gather, gather_guarded
 from tests.transcripts import Transcribed, transcribed
-from workflow.definition import LoadError
-from workflow.level2.plan import ITEM, gather, gather_guarded
-from workflow.messages import SegmentPlan
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import StepType
-from workflow.steps.registry import LEVEL1
 
 
 def node(step_id: str, kind: str = "log", *, policy: Any = None, **data: Any) -> dict[str, Any]:

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
+from node.language import codec
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.messages import SegmentResult, Task
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_segment_now
+from node.language.steps.base import Services
+from node.language.v2.lint.checks import check_ineffective_fields
+from node.language.v2.steps.approval_forms import form_fields_max, shown_max, title_chars_max
 from tests.transcripts import Transcribed, transcribed
-from workflow import codec
-from workflow.definition import LoadError
-from workflow.execute import run_segment_now
-from workflow.level2.findings import odd_fields
-from workflow.level2.questions import form_fields_max, shown_max, title_chars_max
-from workflow.messages import SegmentResult, Task
-from workflow.payload import load
-from workflow.plan import Plan, compile_plan
-from workflow.steps.base import Services
 
 
 def plan_of(data: dict[str, Any], *ways: str, tell: dict[str, Any] | None = None) -> Plan:
@@ -111,5 +111,5 @@ def test_deputies_that_are_computed_are_checked_when_it_begins_to_wait() -> None
     ],
 )
 def test_what_never_happens_is_told(data: dict[str, Any], ways: list[str], places: list[str]) -> None:
-    found = [problem.path for problem in odd_fields(plan_of(data, *ways))]
+    found = [problem.path for problem in check_ineffective_fields(plan_of(data, *ways))]
     assert found == [f"nodes[0].data.{place}" for place in places]

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
+from node.language.runtime.executor import run_local_async
+from node.language.steps.base import HttpRequest, HttpResponse, NamedClient, Services, Settings, StepType
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.steps.http import client_secrets
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.test_load import define, node, problems
-from workflow.execute import run_local_async
-from workflow.level2.grammar import compile_expression
-from workflow.level2.http import client_secrets
-from workflow.level2.scope import ExpressionError, Scope
-from workflow.level2.templates import Data
-from workflow.steps.base import HttpRequest, HttpResponse, NamedClient, Services, Settings, StepType
 
 
 def own(step: Any, inputs: Any, state: Any, services: Any) -> str:
@@ -36,12 +36,12 @@ def test_a_secret_is_read_by_its_name_alone(text: str) -> None:
 
 
 def test_a_missing_secret_is_an_error_that_nothing_hides() -> None:
-    scope = Scope({}, secrets={"A": "x"})
+    scope = ExpressionScope({}, secrets={"A": "x"})
     assert compile_expression("secrets.A").evaluate(scope) == "x"
     with pytest.raises(ExpressionError, check=transcribed("'B'", "B")):
         compile_expression('secrets.B ?? "none"').evaluate(scope)
     with pytest.raises(ExpressionError, check=transcribed()):
-        compile_expression("secrets.A").evaluate(Scope({}))
+        compile_expression("secrets.A").evaluate(ExpressionScope({}))
 
 
 def test_only_steps_that_hand_it_to_somebody_may_read_one() -> None:
@@ -68,7 +68,7 @@ def test_a_step_knows_what_it_reads() -> None:
     step = define(
         node("a", "http", url="https://example.com/{{ secrets.P }}", query={"q": "{{ secrets.Q }}"})
     ).steps[0]
-    assert isinstance(step.data, Data)
+    assert isinstance(step.data, StepData)
     assert step.data.secrets == {"P", "Q"}
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.templates import compile_template
 from tests.transcripts import transcribed
-from workflow.level2.scope import ExpressionError, Scope
-from workflow.level2.templates import compile_template
 
 NAMES = {"inputs": {"n": 2.0, "name": "Ann", "list": [1.0], "none": None}}
 
@@ -14,7 +14,7 @@ NAMES = {"inputs": {"n": 2.0, "name": "Ann", "list": [1.0], "none": None}}
 def fill(data: object) -> object:
     template = compile_template(data)
     assert template is not None
-    return template.fill(Scope(dict(NAMES)))
+    return template.fill(ExpressionScope(dict(NAMES)))
 
 
 def test_a_whole_string_template_keeps_the_kind_of_its_value() -> None:
@@ -86,5 +86,5 @@ def test_the_references_of_all_templates_are_known() -> None:
 def test_a_value_that_looks_like_a_template_is_a_text() -> None:
     template = compile_template(["{{ inputs.said }}", "Hi {{ inputs.said }}."])
     assert template is not None
-    filled = template.fill(Scope({"inputs": {"said": "{{ 1 + 1 }}"}}))
+    filled = template.fill(ExpressionScope({"inputs": {"said": "{{ 1 + 1 }}"}}))
     assert filled == ["{{ 1 + 1 }}", "Hi {{ 1 + 1 }}."]

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import StepFailed
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.steps.base import StepFailed
 
 
 @pytest.mark.parametrize(

@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from node.api.render import value_json
+from node.api.responses.render import value_json
+from node.language import codec
+from node.language.loading.loader import load
+from node.language.runtime.executor import run_local, run_local_async
+from node.language.steps.base import HttpRequest, HttpResponse, Services, Settings, StepFailed
+from node.language.steps.json_text import decode_whole
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.operators import json_text
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, emulate_release_0_1
+from node.language.values import from_json, to_json
 from tests.transcripts import transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow import codec
-from workflow.execute import run_local, run_local_async
-from workflow.level2.grammar import compile_expression
-from workflow.level2.operators import json_text
-from workflow.level2.scope import ExpressionError, Scope, as_before
-from workflow.payload import load
-from workflow.steps.base import HttpRequest, HttpResponse, Services, Settings, StepFailed
-from workflow.steps.json_text import decode_whole
-from workflow.values import from_json, to_json
 
 ID = 1234567890123456789
 OTHER = ID - 1  # the same float64
@@ -28,7 +28,7 @@ ROUNDED = float(ID)
 
 def evaluate(text: str) -> Any:
     return compile_expression(text).evaluate(
-        Scope({"id": ID, "other": OTHER, "rounded": ROUNDED, "half": 0.5, "none": 0})
+        ExpressionScope({"id": ID, "other": OTHER, "rounded": ROUNDED, "half": 0.5, "none": 0})
     )
 
 
@@ -188,14 +188,14 @@ def test_level_1_calculates_with_float64_only(level: int, kind: type) -> None:
 
 
 def test_keys_that_replicas_of_both_versions_compute_have_the_digits_of_the_old_one() -> None:
-    token = as_before.set(True)
+    token = emulate_release_0_1.set(True)
     try:
         assert evaluate("text(id)") == "1234567890123456800"
         assert evaluate(f"text({ID})") == evaluate(f"parseJson('{ID}').text()") == "1234567890123456800"
         assert evaluate("id + 1") == ROUNDED + 1
         assert evaluate("text(-none)") == "-0"
     finally:
-        as_before.reset(token)
+        emulate_release_0_1.reset(token)
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ import inspect
 from datetime import UTC, datetime
 from typing import Any
 
-from workflow.steps.base import RunState, Services, Step
-from workflow.steps.registry import LEVEL1
-from workflow.values import Value
+from node.language.steps.base import RunState, Services, Step
+from node.language.steps.registry import LEVEL1
+from node.language.values import Value
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.language.steps.array_shapes import _less
+from node.language.steps.base import EngineCrash, RunState, StepFailed
+from node.language.steps.golang import stable_sort
+from node.language.values import JsonNumber, NilSlice
 from tests.unit.workflow.steps.step_runs import run_step
-from workflow.steps.array_shapes import _less
-from workflow.steps.base import EngineCrash, RunState, StepFailed
-from workflow.steps.golang import stable_sort
-from workflow.values import JsonNumber, NilSlice
 
 
 def test_expressions_see_the_variables_of_the_workflow_and_of_the_element() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from workflow.steps import casing
+from node.language.steps import casing
 
 
 @pytest.mark.parametrize(

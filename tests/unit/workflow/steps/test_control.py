@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import EngineCrash, RunState, Services, Step, StepFailed
+from node.language.steps.registry import LEVEL1
 from tests.unit.workflow.steps.step_runs import run_step
-from workflow.steps.base import EngineCrash, RunState, Services, Step, StepFailed
-from workflow.steps.registry import LEVEL1
 
 
 def case(when: str | None = None, path: str | None = None, default: bool = False) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from workflow.steps.csv_text import CsvError, is_delimiter, read_csv, write_row
+from node.language.steps.csv_text import CsvError, is_delimiter, read_csv, write_row
 
 
 @pytest.mark.parametrize(

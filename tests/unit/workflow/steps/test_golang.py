@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from workflow.steps.golang import INT_MIN, go_int, quoted, stable_sort, wrapped
+from node.language.steps.golang import INT_MIN, go_int, go_quote, stable_sort, wrap_int64
 
 
 @pytest.mark.parametrize(
@@ -28,13 +28,13 @@ def test_a_float_that_does_not_fit_becomes_the_smallest_int(number: float, expec
 
 
 def test_integers_wrap_around() -> None:
-    assert wrapped(2**63) == -(2**63)
-    assert wrapped(-(2**63) - 1) == 2**63 - 1
-    assert wrapped(5) == 5
+    assert wrap_int64(2**63) == -(2**63)
+    assert wrap_int64(-(2**63) - 1) == 2**63 - 1
+    assert wrap_int64(5) == 5
 
 
 def test_quoting_escapes_what_go_does_not_print() -> None:
-    assert quoted('a"\\\n\x01é\u2028\U000e0001 ') == '"a\\"\\\\\\n\\x01é\\u2028\\U000e0001 "'
+    assert go_quote('a"\\\n\x01é\u2028\U000e0001 ') == '"a\\"\\\\\\n\\x01é\\u2028\\U000e0001 "'
 
 
 @given(st.lists(st.tuples(st.integers(0, 5), st.integers()), max_size=200))

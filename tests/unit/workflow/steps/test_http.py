@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.workflow.steps.step_runs import run_step
-from workflow.steps.base import (
+from node.language.steps.base import (
     HttpFailed,
     HttpRequest,
     HttpResponse,
@@ -16,7 +15,8 @@ from workflow.steps.base import (
     Settings,
     StepFailed,
 )
-from workflow.values import JsonNumber
+from node.language.values import JsonNumber
+from tests.unit.workflow.steps.step_runs import run_step
 
 ALLOWED = Settings(allow_http=True)
 

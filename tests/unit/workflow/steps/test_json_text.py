@@ -6,8 +6,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from workflow.steps.json_text import JsonError, decode_floats, decode_numbers, error_text, is_json
-from workflow.values import JsonNumber
+from node.language.steps.json_text import JsonError, decode_floats, decode_numbers, error_text, is_json
+from node.language.values import JsonNumber
 
 
 def test_what_follows_the_first_value_is_not_looked_at() -> None:

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from workflow.steps import regexp as regexp_module
-from workflow.steps.regexp import PatternInvalid, Regexp, check_syntax
+from node.language.steps import regexp as regexp_module
+from node.language.steps.regexp import PatternInvalid, Regexp, check_syntax
 
 
 @pytest.mark.parametrize(

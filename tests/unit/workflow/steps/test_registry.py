@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from node.language.steps.base import StepFailed
+from node.language.steps.registry import LEVEL1
 from tests.unit.workflow.steps.step_runs import run_step
-from workflow.steps.base import StepFailed
-from workflow.steps.registry import LEVEL1
 
 _NAMES = """
 number text_input boolean_input date_input datetime_input visualization renderer http operation text_operation

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import EngineCrash, Services, Settings, StepFailed
+from node.language.steps.resilience import total_backoff_ns
+from node.language.values import Int64
 from tests.unit.workflow.steps.step_runs import run_step
-from workflow.steps.base import EngineCrash, Services, Settings, StepFailed
-from workflow.steps.resilience import total_backoff_ns
-from workflow.values import Int64
 
 ERROR = {"error": "connection refused"}
 

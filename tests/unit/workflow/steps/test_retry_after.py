@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from workflow.steps.retry_after import retry_after_s
+from node.language.steps.retry_after import retry_after_s
 
 NOW = datetime(2026, 1, 2, 3, 4, 5, tzinfo=UTC)
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import StepFailed
+from node.language.values import JsonNumber, MapSlice, NilSlice, SliceMap, from_json
 from tests.unit.workflow.steps.step_runs import run_step
-from workflow.steps.base import StepFailed
-from workflow.values import JsonNumber, MapSlice, NilSlice, SliceMap, from_json
 
 
 def problems(schema: Any, value: Any) -> list[tuple[str, str, str]]:

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import RunState, Services, Settings, StepFailed
+from node.language.values import StringPtr
 from tests.unit.workflow.steps.step_runs import NOW, run_step
-from workflow.steps.base import RunState, Services, Settings, StepFailed
-from workflow.values import StringPtr
 
 
 def convert(value: Any, kind: str, **services: Any) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from workflow.steps import uris
+from node.language.steps import uris
 
 BASE = "http://a/b/c/d;p?q"
 
@@ -98,19 +98,19 @@ def test_only_what_cannot_be_sent_is_encoded(written: str, original: str | None,
 def test_a_value_keeps_the_letters_that_part_nothing_where_it_stands(
     value: str, segment: str, field: str
 ) -> None:
-    assert (uris.segment(value), uris.field(value)) == (segment, field)
+    assert (uris.encode_path_segment(value), uris.encode_query_component(value)) == (segment, field)
 
 
 @pytest.mark.parametrize(
     "path", ["/v1/../x", "/v1/%2e%2E/x", "/v1/a%2F..%2Fx", "/v1/..%5Cx", "/v1/..;a=b/x", "/v1/.."]
 )
 def test_a_step_up_is_seen_in_every_spelling(path: str) -> None:
-    assert uris.climbs(path)
+    assert uris.has_path_traversal(path)
 
 
 @pytest.mark.parametrize("path", ["/v1/a..b/x", "/v1/.../x", "/v1/%252e%252e/x", "/v1/./x"])
 def test_dots_that_lead_nowhere_are_no_step_up(path: str) -> None:
-    assert not uris.climbs(path)
+    assert not uris.has_path_traversal(path)
 
 
 @pytest.mark.parametrize(
@@ -129,11 +129,11 @@ def test_further_fields_stand_at_the_end_of_the_query(url: str, joined: str) -> 
 
 def test_error_texts_show_no_password_and_strict_ones_nothing_that_lets_in() -> None:
     url = "http://ann:s3c@ret@h/x?sig=s3cret#s3cret"
-    assert uris.shown(url, strict=True) == "http://***@h/x"
-    assert uris.shown(url, strict=False) == "http://ann:***@h/x?sig=s3cret#s3cret"
-    assert uris.shown("http://s3cret@[::1]:80/x", strict=True) == "http://***@[::1]:80/x"
+    assert uris.redact_url(url, strict=True) == "http://***@h/x"
+    assert uris.redact_url(url, strict=False) == "http://ann:***@h/x?sig=s3cret#s3cret"
+    assert uris.redact_url("http://s3cret@[::1]:80/x", strict=True) == "http://***@[::1]:80/x"
 
 
 @pytest.mark.parametrize("end", "/?#")
 def test_a_password_that_ends_the_host_is_not_shown_either(end: str) -> None:
-    assert uris.shown(f"http://ann:s3{end}cret@h/x", strict=True) == "http://ann:***"
+    assert uris.redact_url(f"http://ann:s3{end}cret@h/x", strict=True) == "http://ann:***"

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from workflow.steps.base import Settings
-from workflow.steps.url_rules import UrlRefused, check_address, check_url, parse_address, split_url
+from node.language.steps.base import Settings
+from node.language.steps.url_rules import UrlRefused, check_address, check_url, parse_address, split_url
 
 STRICT = Settings(allow_http=True)
 LOCALHOST = "localhost addresses are blocked (set allow_localhost=true to permit)"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from workflow.steps.xml_text import XmlError, root_element
+from node.language.steps.xml_text import XmlError, root_element
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ import { makeToken, useAgain } from "../../parts/again"
 import { CopyButton, Dialog } from "../../parts/basics"
 import { Form } from "../../parts/Form"
 
-/** As `checked_region` in workflow/regions.py. */
+/** As `checked_region` in node/language/policies/regions.py. */
 const REGION_NAME = "[a-z0-9]([a-z0-9\\-]*[a-z0-9])?"
 const REGION_CHARS_MAX = 32
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from workflow.level2.formats.csv_reading import read_csv
-from workflow.level2.formats.tables import TableOptions, TableWrong
+from node.language.v2.formats.csv_reading import read_csv
+from node.language.v2.formats.tables import InvalidTable, TableOptions
 
 TABLES = Path(__file__).resolve().parents[6] / "shared" / "public" / "csv-spectrum"
 TEXTS = TableOptions(types={"*": "text"})
@@ -45,5 +45,5 @@ def test_a_header_names_as_many_fields_as_the_records_have() -> None:
     text = "field_name,field_name,field_name\r\naaa,bbb,ccc\r\n"
     names = ["field_name", "field_name_2", "field_name_3"]
     assert read_csv(text, TableOptions()) == [dict(zip(names, ["aaa", "bbb", "ccc"], strict=True))]
-    with pytest.raises(TableWrong, match="line 3 has 2 cells"):
+    with pytest.raises(InvalidTable, match="line 3 has 2 cells"):
         read_csv(f"{text}zzz,yyy\r\n", TableOptions())

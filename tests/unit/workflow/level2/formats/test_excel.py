@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from node.language.steps.base import StepFailed
+from node.language.v2.formats import excel
+from node.language.values import Bytes, from_json, to_json
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow.level2.formats import excel
-from workflow.steps.base import StepFailed
-from workflow.values import Bytes, from_json, to_json
 
 openpyxl = pytest.importorskip("openpyxl", reason="openpyxl is not here: pip install 'thaiyyal-node[excel]'")
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from node.language.analysis.lint import lint_workflow
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
 from tests.transcripts import transcribed
-from workflow.findings import findings
-from workflow.payload import load
-from workflow.plan import compile_plan
 
 
 def warnings(*steps: tuple[str, str, dict[str, Any]], handle: str | None = None) -> dict[str, str]:
@@ -19,7 +19,7 @@ def warnings(*steps: tuple[str, str, dict[str, Any]], handle: str | None = None)
     edges = [{"source": a["id"], "target": b["id"]} for a, b in pairwise(nodes)]
     edges[-1]["sourceHandle"] = handle
     plan = compile_plan(load({"language": 2, "nodes": nodes, "edges": edges}))
-    return {found.path: found.message for found in findings(plan)}
+    return {found.path: found.message for found in lint_workflow(plan)}
 
 
 ROWS = ("rows", "parse", {"input_type": "CSV"})

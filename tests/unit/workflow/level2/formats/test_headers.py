@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from node.language.v2.formats.csv_reading import read_csv
+from node.language.v2.formats.tables import InvalidTable, TableOptions
 from tests.transcripts import transcribed
-from workflow.level2.formats.csv_reading import read_csv
-from workflow.level2.formats.tables import TableOptions, TableWrong
 
 BOOKINGS = "02.05.2026;Bakery;-4,20\n03.05.2026;Garden shop;-18,75\n"
 
@@ -28,7 +28,7 @@ BOOKINGS = "02.05.2026;Bakery;-4,20\n03.05.2026;Garden shop;-18,75\n"
     ],
 )
 def test_a_first_row_of_data_is_not_taken_as_the_header(text: str, first: list[object]) -> None:
-    with pytest.raises(TableWrong, check=transcribed('"header": 0', '"header": 1')):
+    with pytest.raises(InvalidTable, check=transcribed('"header": 0', '"header": 1')):
         read_csv(text, TableOptions())
     rows = read_csv(text, TableOptions(header=0))
     assert (list(rows[0].values()), len(rows)) == (first, text.count("\n"))
@@ -97,13 +97,13 @@ def test_types_that_name_a_column_confirm_the_header() -> None:
 )
 def test_name_and_value_rows_above_the_header_are_reported(preamble: str, header: int) -> None:
     text = f"{preamble}Day;Payee;Amount\n{BOOKINGS}"
-    with pytest.raises(TableWrong, check=transcribed(f'"header": {header}')):
+    with pytest.raises(InvalidTable, check=transcribed(f'"header": {header}')):
         read_csv(text, TableOptions())
     assert [row["Amount"] for row in read_csv(text, TableOptions(header=header))] == ["-4,20", "-18,75"]
 
 
 def test_name_and_value_rows_above_two_columns_are_reported() -> None:
-    with pytest.raises(TableWrong, check=transcribed('"header": 3')):
+    with pytest.raises(InvalidTable, check=transcribed('"header": 3')):
         read_csv("Account,Club cash\n\nDay,Amount\n2026-05-02,4.20\n", TableOptions())
 
 

@@ -12,12 +12,13 @@ from typing import Any
 import pytest
 import yaml
 
+from node.language import codec
+from node.language.loading import yaml_parser
+from node.language.loading.yaml_parser import read_yaml
+from node.language.steps.base import RunState, StepFailed
+from node.language.values import from_json
 from tests.transcripts import Transcribed, transcribed
 from tests.unit.workflow.level2.step_runs import run_step
-from workflow import codec, yaml_text
-from workflow.steps.base import RunState, StepFailed
-from workflow.values import from_json
-from workflow.yaml_text import read_yaml
 
 TABLE = "sku;name\n00123;Müsli\n"
 ROWS = [{"sku": "00123", "name": "Müsli"}]
@@ -171,7 +172,7 @@ def test_invalid_yaml_is_an_error_with_its_line(text: str, kinds: list[str], lin
 
 
 def test_flat_yaml_may_be_longer_than_other_yaml(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(yaml_text, "yaml_chars_max", 10)
+    monkeypatch.setattr(yaml_parser, "yaml_chars_max", 10)
     assert parse("a: 1\nurl: http://x/#y z\n", input_type="YAML") == {"a": 1, "url": "http://x/#y z"}
     for line in ("b: Re: x", "b:cdefgh", "b: x # note", "b: *alias"):
         with pytest.raises(StepFailed):

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from node.language.v2.formats.csv_reading import read_csv
+from node.language.v2.formats.tables import InvalidTable, TableOptions
 from tests.transcripts import Transcribed, transcribed
-from workflow.level2.formats.csv_reading import read_csv
-from workflow.level2.formats.tables import TableOptions, TableWrong
 
 NUMBERS = [{"a": 1.0, "b": 2.0}, {"a": 3.0, "b": 4.0}]
 
@@ -104,7 +104,7 @@ def test_lines_are_left_out_wherever_they_stand() -> None:
     assert [row["n"] for row in rows] == [float(number) for number in range(30_000) if number != 25_000]
     assert read("n,b\nTotal,6\n", skip=[]) == [{"n": "Total", "b": 6.0}]
     assert read("n,b\n", skip=[-1]) == [], "the names stay"
-    with pytest.raises(TableWrong, check=transcribed("3")):
+    with pytest.raises(InvalidTable, check=transcribed("3")):
         read('n,b\n"1\n2",3\n', skip=[3])
 
 
@@ -213,12 +213,12 @@ def test_rows_that_are_read_in_blocks_are_those_of_the_text() -> None:
     ],
 )
 def test_what_a_text_does_not_tell_is_an_error_with_its_line(text: str, message: Transcribed) -> None:
-    with pytest.raises(TableWrong, check=message):
+    with pytest.raises(InvalidTable, check=message):
         read(text)
 
 
 def test_a_line_far_down_has_its_number() -> None:
-    with pytest.raises(TableWrong, match="line 60002 has 1 cell"):
+    with pytest.raises(InvalidTable, match="line 60002 has 1 cell"):
         read("a,b\n" + '1,"2"\n' * 60_000 + "3\n")
 
 
@@ -230,9 +230,9 @@ def test_options_say_outright_what_the_text_does_not() -> None:
         {"column_1": 3.0, "column_2": 4.0},
     ]
     assert read("a,b\n1,2\n", types={"*": "text", "b": "number"}) == [{"a": "1", "b": 2.0}]
-    with pytest.raises(TableWrong, check=transcribed("9")):
+    with pytest.raises(InvalidTable, check=transcribed("9")):
         read("a,b\n", header=9)
-    with pytest.raises(TableWrong, check=transcribed("prise", "price")):
+    with pytest.raises(InvalidTable, check=transcribed("prise", "price")):
         read("sku,price\n", types={"prise": "number"})
 
 
@@ -334,5 +334,5 @@ def test_a_column_whose_type_is_said(kind: str, cells: list[str], values: list[A
 def test_a_cell_that_is_not_of_the_type_that_is_said(
     kind: str, cells: list[str], message: Transcribed
 ) -> None:
-    with pytest.raises(TableWrong, check=message):
+    with pytest.raises(InvalidTable, check=message):
         read("k;v\n" + "".join(f"k;{cell}\n" for cell in cells), types={"v": kind})

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from node.language.v2.formats.xml_values import InvalidXml, read_xml, write_xml
 from tests.transcripts import Transcribed, transcribed
-from workflow.level2.formats.xml_values import XmlWrong, read_xml, write_xml
 
 ORDERS = """
 <?xml version="1.0"?>
@@ -56,9 +56,9 @@ def test_what_an_element_becomes(text: str, types: Any, value: Any) -> None:
     ],
 )
 def test_what_is_no_xml_or_more_than_a_value_is_refused(text: str, message: Transcribed) -> None:
-    with pytest.raises(XmlWrong, check=message):
+    with pytest.raises(InvalidXml, check=message):
         read_xml(text, {})
-    with pytest.raises(XmlWrong, check=transcribed("'x'")):
+    with pytest.raises(InvalidXml, check=transcribed("'x'")):
         read_xml("<a><b>x</b></a>", {"b": "number"})
 
 

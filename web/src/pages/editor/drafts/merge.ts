@@ -63,7 +63,7 @@ function withoutDrawing(definition: Definition) {
   }
 }
 
-/** Whether both are one version, as workflow/versions/meaning.py decides. */
+/** Whether both are one version, as node/language/versions/fingerprint.py decides. */
 export const meansTheSame = (one: Definition, other: Definition) =>
   isSame(withoutDrawing(one), withoutDrawing(other)) && isSame(keyOrders(one), keyOrders(other))
 

@@ -126,7 +126,7 @@ export const ARRAY_STEPS = new Set(
   "filter map reduce find partition sort unique group_by flat_map".split(" "),
 )
 
-/** Where an array step finds its array in the result of another one: ARRAY_KEYS of workflow/level2/evaluate.py. */
+/** Where an array step finds its array in the result of another one: ARRAY_KEYS of node/language/v2/steps/expression_steps.py. */
 const ARRAY_KEYS =
   "range filtered results sorted sliced reversed unique flattened chunks compacted sample zipped passed transposed items data values array"
 

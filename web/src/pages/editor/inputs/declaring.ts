@@ -7,7 +7,7 @@ import { numberOf } from "../../../parts/Fields"
 
 export type Declared = Record<string, InputDeclaration>
 
-/** As the node has them (workflow/inputs.py). */
+/** As the node has them (node/language/inputs.py). */
 export const INPUTS_MAX = 1000
 export const CHOICES_MAX = 1000
 export const TITLE_MAX = 200

@@ -1,0 +1,129 @@
+"""Workflows to run and to change: lists them; `write NAME` puts one into ./examples."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.common import exits
+from cli.common.options import CommandGroup, json_option
+from cli.ui.output import note, print_json, print_table
+from node.interpreter import single_file
+
+SECTION = "Run workflows"
+ORDER = 20
+
+# In a wheel they lie in `cli/` (pyproject.toml), in a checkout beside it.
+_EXAMPLE_FOLDERS: Final = (Path(__file__).parents[2] / "examples", Path(__file__).parents[3] / "examples")
+_SERVICES: Final = ("services.py", "clients.json")
+_NO_WORKFLOWS: Final = frozenset(("clients",))
+
+
+@dataclass(frozen=True, slots=True)
+class ExampleWorkflow:
+    """One workflow, and the other files that it needs."""
+
+    name: str
+    about: str
+    files: tuple[str, ...]
+    sub_workflows: tuple[str, ...]  # other examples that it starts by their ids
+    modules: tuple[str, ...]  # with its steps in Python
+
+    @property
+    def calls_services(self) -> bool:
+        return _SERVICES[0] in self.files
+
+
+@click.group(cls=CommandGroup, invoke_without_command=True)
+@json_option
+@click.pass_context
+def command(context: click.Context, as_json: bool) -> None:
+    if context.invoked_subcommand is not None:
+        return
+    found = list(_examples())
+    if as_json:
+        print_json([{"name": example.name, "about": example.about} for example in found])
+        return
+    print_table(("EXAMPLE", "ABOUT"), [(example.name, example.about) for example in found])
+    note("\nTake one: thaiyyal-node examples write order")
+
+
+@command.command("write")
+@click.argument("names", metavar="NAME...", nargs=-1, required=True)
+@click.option("--force", is_flag=True, help="Replace files that you have changed.")
+def write_command(names: tuple[str, ...], force: bool) -> None:
+    """Write examples into ./examples, with their inputs and whatever else they need; `all` writes all."""
+    known = {example.name: example for example in _examples()}
+    unknown = [name for name in names if name not in known and name != "all"]
+    if unknown:
+        raise click.UsageError(f"there is no example {unknown[0]!r}; there are {', '.join(known)}")
+    chosen = [example for name, example in known.items() if name in names or "all" in names]
+    files = {file for example in chosen for file in example.files} | {"README.md"}
+    contents = {Path("examples", file): (_folder() / file).read_bytes() for file in sorted(files)}
+    changed = [path for path, content in contents.items() if path.is_file() and path.read_bytes() != content]
+    if changed and not force:
+        raise exits.Stop(
+            f"{changed[0]} is there already, and not as it would be written: --force", exits.USAGE
+        )
+    try:
+        for path, content in contents.items():
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(content)
+            click.echo(path)
+    except OSError as error:
+        raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
+    for line in _next_steps(chosen):
+        note(line)
+
+
+def _next_steps(chosen: list[ExampleWorkflow]) -> Iterator[str]:
+    """What to type, in order."""
+    modules = sorted({module for example in chosen for module in example.modules})
+    options = [f"--load examples.{module}" for module in modules]
+    if any(example.calls_services for example in chosen):
+        yield "\nWith stand-ins for the services that it calls, in two terminals:"
+        yield f"  {'thaiyyal-node python' if single_file() else 'python3'} examples/services.py"
+        options += ["--http-clients examples/clients.json", "--allow-http", "--allow-localhost"]
+    if options:
+        yield f"  thaiyyal-node start {' '.join(options)}"
+    yield "\nRun:" if not options else "\nThen run:"
+    for other in dict.fromkeys(name for example in chosen for name in example.sub_workflows):
+        yield f"  thaiyyal-node workflows register examples/{other}.json"
+    for example in chosen:
+        yield f"  thaiyyal-node run examples/{example.name}.json -i @examples/inputs/{example.name}.json"
+    if not options:
+        yield "Without a node: add --local"
+
+
+def _folder() -> Path:
+    for candidate in _EXAMPLE_FOLDERS:
+        if (candidate / "README.md").is_file():
+            return candidate
+    raise exits.Stop("this installation has no examples", exits.NOT_OK)
+
+
+def _examples() -> Iterator[ExampleWorkflow]:
+    folder = _folder()
+    steps_in = {path.stem: path.read_text() for path in folder.glob("*.py")}
+    for path in sorted(folder.glob("*.json")):
+        if path.stem in _NO_WORKFLOWS:
+            continue
+        workflow: dict[str, Any] = json.loads(path.read_text())
+        data = [node.get("data", {}) for node in workflow["nodes"]]
+        types = {node.get("type") for node in workflow["nodes"]}
+        runs = tuple(str(each["workflow_id"]) for each in data if "workflow_id" in each)
+        steps = [str(each["step"]) for each in data if "step" in each]
+        modules = tuple(
+            module
+            for module, text in steps_in.items()
+            if any(f'@step_type("{step}"' in text for step in steps)
+        )
+        files = [f"{name}.json" for name in (path.stem, f"inputs/{path.stem}", *runs)]
+        files += [f"{module}.py" for module in modules]
+        files += _SERVICES if "http" in types else ()
+        yield ExampleWorkflow(path.stem, workflow.get("name", ""), tuple(files), runs, modules)

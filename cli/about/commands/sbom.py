@@ -1,0 +1,25 @@
+"""Print what a running node is made of, as CycloneDX, with the hashes of its step modules."""
+
+from __future__ import annotations
+
+import click
+
+from cli.common.node_calls import call_node
+from cli.common.options import node_option
+from cli.ui.output import note, one_line, print_json
+
+SECTION = "About"
+ORDER = 20
+
+
+@click.command()
+@node_option
+def command(addresses: list[str]) -> None:
+    document = call_node(addresses, lambda client: client.sbom())
+    print_json(dict(document))
+    for component in document["components"]:
+        if any(each["name"] == "thaiyyal:on_disk" for each in component.get("properties", ())):
+            note(
+                f"{one_line(component['name'])} has changed on disk since the node loaded it; runners that were "
+                "started since run the new file: start the node again"
+            )

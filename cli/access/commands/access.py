@@ -1,0 +1,266 @@
+"""Who may do what: API tokens, rules, roles for a time, reviews, quotas of tenants."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import click
+
+from cli.access.egress_log import reach
+from cli.access.policies import ROLES, ask_role, grants, rules, why
+from cli.access.quotas import quota
+from cli.access.reviews import review
+from cli.access.signing_keys import keys
+from cli.access.trusted_documents import documents
+from cli.access.workload_identity import identity
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, DurationParam, json_option, node_option
+from cli.ui.output import age_text, note, print_json, print_table
+from thaiyyal._transport.credentials import read_local_access
+from thaiyyal._transport.endpoints import EndpointResolver
+from thaiyyal.api.access.control import ApiToken
+from thaiyyal.client import Client
+
+SECTION = "Operate a cluster"
+ORDER = 60
+
+
+command = CommandGroup()
+command.add_command(rules, "rules")
+command.add_command(why, "why")
+command.add_command(reach, "reach")
+command.add_command(ask_role, "ask")
+command.add_command(grants, "grants")
+command.add_command(identity, "identity")
+command.add_command(keys, "keys")
+command.add_command(documents, "documents")
+command.add_command(review, "review")
+command.add_command(quota, "quota")
+
+
+@command.command("create")
+@click.argument("name")
+@click.option(
+    "--role",
+    type=ROLES,
+    default="viewer",
+    show_default=True,
+    help="docs/features/access.md says what each may.",
+)
+@click.option("--tenant", metavar="NAME", help="What it is for.  [default: your own tenant]")
+@click.option("--everywhere", is_flag=True, help="For all tenants, and for the cluster itself.")
+@click.option(
+    "--ttl", default="90d", show_default=True, type=DurationParam(days_max=3650), help="How long it is good."
+)
+@click.option(
+    "--rate", type=click.FloatRange(0), default=0.0, help="Requests a second that each node takes; 0: any."
+)
+@click.option(
+    "--documents-only",
+    is_flag=True,
+    help="It may run the GraphQL documents of `access documents`, and ask nothing else.",
+)
+@click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@change_request_options
+@node_option
+@json_option
+def create_command(
+    name: str,
+    role: Any,
+    tenant: str | None,
+    everywhere: bool,
+    ttl: float,
+    rate: float,
+    documents_only: bool,
+    quiet: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Make a token for a person or a program, and print it once.
+
+    \b
+    Its holder sets THAIYYAL_API_TOKEN for commands and programs, or sends it
+    with each request:
+      curl -H "Authorization: Bearer $THAIYYAL_API_TOKEN" …
+    """
+    if everywhere and tenant is not None:
+        raise click.UsageError("choose one: --tenant NAME or --everywhere")
+    chosen = "*" if everywhere else tenant
+    token = call_node(
+        addresses,
+        lambda client: client.access.create_token(
+            name, role=role, tenant=chosen, ttl_s=ttl, requests_per_s_max=rate, documents_only=documents_only
+        ),
+    )
+    _print_new(token, quiet=quiet, as_json=as_json)
+
+
+def _print_new(token: ApiToken, *, quiet: bool, as_json: bool) -> None:
+    if as_json:
+        print_json(asdict(token))
+        return
+    click.echo(token.text)
+    if not quiet:
+        where = "all tenants" if token.tenant == "*" else f"tenant {token.tenant}"
+        only = ", for trusted documents only," if token.documents_only else ""
+        note(
+            f"{token.role} in {where}{only} until {token.expires_at[:10]}; this is the only time that it is shown. "
+            f"Take it back with: thaiyyal-node access revoke {token.id}"
+        )
+
+
+@command.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List the API tokens, with their last use; their text is shown only when they are made."""
+    tokens = call_node(addresses, lambda client: client.access.tokens())
+    if as_json:
+        print_json(
+            [{name: value for name, value in asdict(token).items() if name != "text"} for token in tokens]
+        )
+        return
+    if not tokens:
+        note("there are no API tokens; make one with: thaiyyal-node access create NAME --role viewer")
+        return
+    is_any_bound = any(token.documents_only for token in tokens)
+    print_table(
+        ("ID", "NAME", "TENANT", "ROLE", "EXPIRES", "LAST USED", "MADE", "BY", *["ONLY"] * is_any_bound),
+        [
+            (
+                token.id,
+                token.name,
+                token.tenant,
+                token.role,
+                "suspended" if token.suspended else token.expires_at[:10],
+                age_text(token.used_at) if token.used_at else "never",
+                age_text(token.created_at),
+                token.created_by,
+                *["documents" if token.documents_only else ""] * is_any_bound,
+            )
+            for token in tokens
+        ],
+        drops=("MADE", "BY"),
+    )
+    if any(token.suspended for token in tokens):
+        note("confirm a suspended token with: thaiyyal-node access confirm ID")
+
+
+@command.command("confirm")
+@click.argument("ids", metavar="[ID]...", nargs=-1)
+@click.option(
+    "--all",
+    "confirm_all",
+    is_flag=True,
+    help="Confirm everything that `access list` and `access grants` show as suspended.",
+)
+@change_request_options
+@node_option
+def confirm_command(ids: tuple[str, ...], confirm_all: bool, addresses: list[str]) -> None:
+    """Reactivate API tokens and temporary grants (g-…) that a restore or recovery suspended.
+
+    Some of them may have been revoked after the backup was made. Revoke those again before you use --all.
+    """
+    if bool(ids) == confirm_all:
+        raise click.UsageError("give the IDs of tokens or grants, or --all")
+
+    async def confirm(client: Client) -> None:
+        chosen = list(ids)
+        if confirm_all:
+            chosen += [token.id for token in await client.access.tokens() if token.suspended]
+            chosen += [grant["id"] for grant in await client.access.grants() if grant.get("suspended")]
+        for id in chosen:
+            await (client.access.confirm_grant if id.startswith("g-") else client.access.confirm_token)(id)
+            note(f"{id} is confirmed")
+        if not chosen:
+            note("no token or grant is suspended")
+
+    call_node(addresses, confirm)
+
+
+@command.command("revoke")
+@click.argument("token_id", metavar="ID")
+@change_request_options
+@node_option
+def revoke_command(token_id: str, addresses: list[str]) -> None:
+    """Take back a token, or a role that was given for a time (g-…)."""
+    if token_id.startswith("g-"):
+        call_node(addresses, lambda client: client.access.revoke_grant(token_id))
+        note(f"{token_id} is over")
+        return
+    call_node(addresses, lambda client: client.access.revoke_token(token_id))
+    note(f"{token_id} is good for nothing any more")
+
+
+@command.command("whoami")
+@node_option
+@json_option
+def whoami_command(addresses: list[str], as_json: bool) -> None:
+    """Show who you are to the node, and what you may do."""
+    who = call_node(addresses, lambda client: client.access.whoami())
+    if as_json:
+        print_json(dict(who))
+        return
+    where = "all tenants" if who["everywhere"] else f"tenant {who['tenant']}"
+    click.echo(f"{who['subject']}: {who['role']} in {where}")
+    click.echo("may: " + ", ".join(who["permissions"]))
+    login = EndpointResolver(None, None, None).to(addresses[0]).login
+    if login is not None and login.subject == who["subject"]:
+        how = "renewed by itself" if login.refresh_token else "not renewed when it is over"
+        click.echo(f"by: thaiyyal-node login, {how}; end it with thaiyyal-node logout")
+
+
+@command.command("header")
+@node_option
+def header_command(addresses: list[str]) -> None:
+    """Print the header that lets you in, for other programs.
+
+    \b
+    Through a pipe, so that no other user sees it in the list of processes:
+      thaiyyal-node access header | curl -H @- http://127.0.0.1:7410/v1/status
+    """
+    way = EndpointResolver(None, None, None).to(addresses[0])
+    if way.login is not None and way.login.is_ending:
+        call_node(addresses[:1], lambda client: client.access.whoami())  # which renews it
+        way = EndpointResolver(None, None, None).to(addresses[0])
+    headers = way.headers
+    if "Authorization" not in headers:
+        raise exits.Stop(
+            f"no credential for {addresses[0]}: no node of this user listens there, and THAIYYAL_API_TOKEN is not set",
+            exits.REFUSED,
+        )
+    for name, value in headers.items():
+        click.echo(f"{name}: {value}")
+
+
+@command.command("recover")
+@click.option(
+    "--data-dir",
+    type=click.Path(file_okay=False, exists=True, path_type=Path),
+    default=Path("thaiyyal-data"),
+    show_default=True,
+    help="Of a node that runs on this machine.",
+)
+@click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@json_option
+def recover_command(data_dir: Path, quiet: bool, as_json: bool) -> None:
+    """Make an admin token by the right of whoever can read the data directory: for when all others are lost.
+
+    For an hour no rule binds it, so that rules can be mended that leave nobody in.
+    """
+    access = read_local_access(data_dir / "local-access.json")
+    if access is None:
+        raise exits.Stop(
+            f"{data_dir} has no credential that you can read: does the node run, and do you run this as its user or "
+            "as root?",
+            exits.REFUSED,
+        )
+
+    async def request(client: Client) -> ApiToken:
+        return await client.access.recover()
+
+    _print_new(call_node([access.url], request, token=access.token), quiet=quiet, as_json=as_json)

@@ -1,0 +1,437 @@
+"""Finer rights than roles (`access rules`, `access why`), and roles for a time (`access ask`, `access grants`)."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from cli.access.egress_log import fetch_step_plan, print_plan
+from cli.approvals.change_request_output import local_time_text
+from cli.common.approval_options import change_request_options
+from cli.common.files import read_text
+from cli.common.node_calls import call_node
+from cli.common.options import (
+    CommandGroup,
+    DurationParam,
+    complete_file_path,
+    confirm,
+    json_option,
+    node_option,
+    yes_option,
+)
+from cli.ui.output import age_text, note, one_line, print_json, print_table
+from node.authorization.messages import SANDBOX_NOTE, format_policy_names
+from node.authorization.permissions import ROLES as ROLE_NAMES
+from node.authorization.permissions import Permission
+from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from thaiyyal.client import ApiError, Client
+
+ROLES = click.Choice(["guest", "viewer", "operator", "author", "admin"])
+PERMISSIONS = tuple(str(each) for each in Permission if each is not Permission.OPEN)
+_COMMENT = re.compile(r"//.*")
+everywhere_option = click.option(
+    "--everywhere", is_flag=True, help="The rules of all tenants, and of the cluster itself."
+)
+
+rules = CommandGroup(help="Rules in Cedar, for finer rights than roles: `show`, `put FILE`.")
+
+
+@rules.command("show")
+@everywhere_option
+@click.option("--builtin", "built_in", is_flag=True, help="What the roles permit, as rules.")
+@node_option
+@json_option
+def show_command(everywhere: bool, built_in: bool, addresses: list[str], as_json: bool) -> None:
+    """Print the rules of the tenant, as they were written."""
+    found = call_node(addresses, lambda client: client.access.rules(everywhere=everywhere, built_in=built_in))
+    if as_json:
+        print_json(dict(found))
+    elif found["text"]:
+        click.echo(found["text"], nl=not found["text"].endswith("\n"))
+    else:
+        note("there are no rules: roles alone decide. Write some with: thaiyyal-node access rules put FILE")
+
+
+@rules.command("plan")
+@click.argument("file", shell_complete=complete_file_path)
+@click.option("--days", type=click.FloatRange(0, 366, min_open=True), default=30.0, show_default=True)
+@node_option
+@json_option
+def plan_command(file: str, days: float, addresses: list[str], as_json: bool) -> None:
+    """Show what the rules of FILE would have decided otherwise of late, for people and for steps."""
+    text = read_text(file)
+    found = call_node(addresses, lambda client: client.access.plan_rules(text, days=days))
+    steps = call_node(addresses, lambda client: fetch_step_plan(client, text, days))
+    if as_json:
+        print_json({**found, "steps": steps})
+        return
+    calls = _pluralize(found["calls"], "call")
+    covers = f"{calls} since {local_time_text(found['since'])}; reads that were allowed are not known"
+    if found["changes"]:
+        print_table(
+            ("WHO", "DID", "TO", "WAS", "WOULD BE", "BY RULE", "TIMES", "LAST"),
+            [
+                (
+                    each["who"],
+                    each["operation"],
+                    each["thing"],
+                    _DECISION_LABELS[each["before"]],
+                    _DECISION_LABELS[each["after"]],
+                    ", ".join(each["rules"]),
+                    each["count"],
+                    age_text(each["last_at"]),
+                )
+                for each in found["changes"]
+            ],
+            drops=("LAST", "TIMES"),
+        )
+        note(covers)
+    else:
+        none = "no call" if steps is not None and steps["changes"] else "nothing"
+        note(f"{none} would have been decided otherwise: {covers}")
+    if found["without_groups"]:
+        people = "1 person" if found["without_groups"] == 1 else f"{found['without_groups']} people"
+        note(f"of {people} the groups are not known: they were judged as if in none")
+    _print_notes(found, exclude=() if steps is None else (SANDBOX_NOTE,))  # the plan says that better
+    if steps is not None:
+        print_plan(steps)
+
+
+_DECISION_LABELS = {"yes": "allowed", "no": "refused", "held": "with agreement"}
+
+
+def _pluralize(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+@rules.command("put")
+@click.argument("file", shell_complete=complete_file_path)
+@everywhere_option
+@click.option(
+    "--if-revision", type=click.IntRange(0), help="Only in place of this one, as `show --json` has it."
+)
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def put_command(
+    file: str, everywhere: bool, if_revision: int | None, yes: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Replace the current rules with those of FILE.
+
+    A file without rules removes all of them, including those that turn the sandbox on. On a terminal, the command
+    asks for confirmation first. In a script, it prints a warning.
+    """
+    text = read_text(file)
+    before = call_node(addresses, lambda client: _current_rules(client, everywhere=everywhere))
+    if not yes and before != [] and not _COMMENT.sub("", text).strip():
+        loss = _describe_removal(before, everywhere=everywhere)
+        if os.isatty(0):
+            confirm(f"{file} contains no rules. {loss} Continue?", yes)
+        else:  # Scripts that were written for earlier releases remove rules in this way.
+            note(f"warning: {file} contains no rules. {loss} Add --yes if that is intended.")
+    made = call_node(
+        addresses,
+        lambda client: client.access.put_rules(text, everywhere=everywhere, if_revision=if_revision),
+    )
+    remaining_ids = {rule["id"] for rule in made["rules"]}
+    if gone := [rule["id"] for rule in before or () if rule["id"] not in remaining_ids]:
+        note(f"taken away: {', '.join(gone)}")
+    if as_json:
+        print_json(dict(made))
+        return
+    where = "all tenants" if everywhere else "the tenant"
+    if not made["rules"]:
+        note(
+            f"{where} has no rules: roles alone decide"
+            if not everywhere
+            else "there are no rules for all tenants"
+        )
+        return
+    note(f"{_pluralize(len(made['rules']), 'rule')} for {where}:")
+    columns = ("RULE", "EFFECT", "UNLESS AGREED BY", "OF STEPS")
+    rows = [
+        (rule["id"], rule["effect"], rule["agree"] or "", ", ".join(rule.get("of_steps", ())))
+        for rule in made["rules"]
+    ]
+    width = len(columns) if any(row[-1] for row in rows) else len(columns) - 1
+    print_table(columns[:width], [row[:width] for row in rows])
+    _print_notes(made)
+
+
+def _print_notes(found: Mapping[str, Any], *, exclude: tuple[str, ...] = ()) -> None:
+    for each in found.get("notes", ()):
+        if each not in exclude:
+            note(one_line(each))
+
+
+async def _current_rules(client: Client, *, everywhere: bool) -> list[Mapping[str, Any]] | None:
+    """Return the rules that are in force, or None if the caller may not read them."""
+    try:
+        return list((await client.access.rules(everywhere=everywhere))["rules"])
+    except ApiError:  # For example, a rule requires an approval for every call that manages access.
+        return None
+
+
+def _describe_removal(current: list[Mapping[str, Any]] | None, *, everywhere: bool) -> str:
+    scope = "cluster-wide rule" if everywhere else "rule of the tenant"
+    if current is None:
+        return f"This removes every {scope}, which may turn the sandbox off."
+    text = f"This removes every {scope} ({len(current)} in total)."
+    if any("connect" in rule.get("of_steps", ()) for rule in current):
+        text += " Python steps then run without the sandbox, unless other rules name `connect`."
+    return text
+
+
+@click.command()
+@click.argument("question", nargs=-1, required=True, metavar="[WHO] PERMISSION [WORKFLOW]")
+@click.option("--queue", help="Ask about this queue.")
+@click.option("--secret", help="Ask about this secret.")
+@click.option("--connection", help="Ask about this connection.")
+@click.option("--class", "data_class", help="Ask about this class of data.")
+@click.option("--role", type=ROLES, help="Of WHO, if they log in by an issuer.")
+@click.option("--group", "groups", multiple=True, help="A group that they are in. May be repeated.")
+@click.option("--signer", "signers", multiple=True, help="Who has signed the workflow. May be repeated.")
+@click.option(
+    "--intervention", is_flag=True, help="Evaluate the rules for a manual intervention, such as a skip."
+)
+@node_option
+@json_option
+def why(
+    question: tuple[str, ...],
+    queue: str | None,
+    secret: str | None,
+    connection: str | None,
+    data_class: str | None,
+    role: Any,
+    groups: tuple[str, ...],
+    signers: tuple[str, ...],
+    intervention: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Say whether somebody, or a step, may do that, and why. Without WHO it is about you.
+
+    \b
+      thaiyyal-node access why ci workflows:write payout
+      thaiyyal-node access why refund/pay_out connect api.bank.example:443
+
+    A step may be asked about `connect HOST:PORT`, `secret NAME`, `use CONNECTION`, `identity AUDIENCE` and
+    `write FOLDER`.
+    """
+    if not STEP_RESOURCE_TYPES.keys().isdisjoint(question[:2]) and set(PERMISSIONS).isdisjoint(question[:2]):
+        if (
+            len(question) != 3
+            or question[1] not in STEP_RESOURCE_TYPES
+            or queue
+            or secret
+            or connection
+            or data_class
+            or role
+            or groups
+            or signers
+            or intervention
+        ):
+            raise click.UsageError(f"write {_STEP_USAGE}, without options for people")
+        _why_step(*question, addresses=addresses, as_json=as_json)
+        return
+    who, permission, workflow = _parse_why_arguments(question)
+
+    async def answer(client: Client) -> tuple[Mapping[str, Any], str]:
+        found = await client.access.why(
+            permission,
+            workflow=workflow,
+            queue=queue,
+            secret=secret,
+            connection=connection,
+            data_class=data_class,
+            who=who,
+            role=role,
+            groups=groups,
+            signers=signers,
+            intervention=intervention,
+        )
+        return found, (await client.access.whoami())["tenant"]
+
+    found, tenant = call_node(addresses, answer)
+    if as_json:
+        print_json(dict(found))
+        return
+    click.echo(one_line(describe_authorization(found, tenant)))
+    _print_notes(found)
+    if who is not None and found["who"].startswith("jwt:") and role is None and not groups:
+        note(
+            f"{one_line(who)} is no token, and only the issuer knows the role and groups of people: "
+            "give them by --role and --group"
+        )
+
+
+_THING_ERROR_PREFIX = "query parameter thing: "
+_STEP_USAGE = (
+    "WORKFLOW/STEP_ID and connect HOST:PORT, secret NAME, use CONNECTION, identity AUDIENCE or write FOLDER"
+)
+
+
+def _why_step(step: str, action: str, thing: str, *, addresses: list[str], as_json: bool) -> None:
+    if not all(step.partition("/")):
+        raise click.UsageError(f"{step!r} is not WORKFLOW/STEP_ID, such as refund/pay_out")
+    try:
+        found = call_node(addresses, lambda client: client.access.why_step(step, action, thing))
+    except ApiError as refusal:
+        if refusal.detail.startswith(_THING_ERROR_PREFIX):
+            raise click.UsageError(f"{thing!r} {refusal.detail.removeprefix(_THING_ERROR_PREFIX)}") from None
+        raise
+    if as_json:
+        print_json(dict(found))
+        return
+    click.echo(one_line(describe_step_authorization(found)))
+    _print_notes(found)
+
+
+def describe_step_authorization(found: Mapping[str, Any]) -> str:
+    """An answer about what a step may do, as a sentence."""
+    if found["problem"]:
+        return f"no: a rule cannot be evaluated ({found['problem']})"
+    is_yes, rules = found["answer"] == "yes", found["rules"]
+    if not rules:
+        return "yes" if is_yes else "no rule permits it"
+    return f"{found['answer']}: {format_policy_names(rules, repr)} {'permits' if is_yes else 'forbids'} it"
+
+
+def _parse_why_arguments(words: tuple[str, ...]) -> tuple[str | None, str, str | None]:
+    """(who, permission, workflow)"""
+    index = next((index for index, word in enumerate(words) if word in PERMISSIONS), None)
+    if index is None or index > 1 or len(words) > index + 2:
+        listed = ", ".join(PERMISSIONS)
+        raise click.UsageError(
+            f"write [WHO] PERMISSION [WORKFLOW]; the permissions are {listed}. Of a step: {_STEP_USAGE}"
+        )
+    return words[0] if index else None, words[index], words[index + 1] if len(words) > index + 1 else None
+
+
+def describe_authorization(found: Mapping[str, Any], tenant: str) -> str:
+    """An answer about rights, as a sentence."""
+    if found["problem"]:
+        return f"no: a rule cannot be evaluated ({found['problem']})"
+    if found["answer"] == "no":
+        has = ", ".join(
+            [
+                f"role {found['role']} in {tenant}" if found["role"] else "no role",
+                *_describe_grants(found, "guest"),
+            ]
+        )
+        verb = "forbids" if len(found["rules"]) == 1 else "forbid"
+        forbidding_rules = ", ".join(format_policy_names([id]) for id in found["rules"])
+        why = f"{forbidding_rules} {verb} it" if forbidding_rules else "nothing permits it"
+        if (named := found.get("signers")) is not None:
+            why += " without a signature" + (f" (it names {', '.join(named)})" if named else "")
+        return f"no: {why}. Has: {has}"
+    permitted = f"Permitted by: {', '.join(_permission_sources(found, tenant))}"
+    if found["answer"] == "yes":
+        return f"yes. {permitted}"
+    approval_rules = [
+        f"{format_policy_names([id])} ({agree})"
+        for id, agree in zip(found["rules"], found["agree"], strict=False)
+    ]
+    is_one = len(set(found["agree"])) == 1 and found["agree"][0].startswith("1 of ")
+    return f"when {'another agrees' if is_one else 'others agree'}: {', '.join(approval_rules)}. {permitted}"
+
+
+_BUILT_IN = re.compile(rf"role ({'|'.join(ROLE_NAMES)})( for all)?")
+
+
+def _permission_sources(found: Mapping[str, Any], tenant: str) -> list[str]:
+    """Rules that are built in are named for the least role that may: people know the one that they have."""
+    names = found.get("permitted_by") or (found["rules"] if found["answer"] == "yes" else ())
+    built_in = next(filter(None, map(_BUILT_IN.fullmatch, names)), None)
+    own = [format_policy_names([name]) for name in names if not _BUILT_IN.fullmatch(name)]
+    if own and built_in is None:
+        return own
+    where = "all tenants" if built_in is not None and built_in[2] else tenant
+    least = built_in[1] if built_in is not None else found["role"]
+    return [f"role {found['role']} in {where}", *_describe_grants(found, least), *own]
+
+
+def _describe_grants(found: Mapping[str, Any], least: str) -> list[str]:
+    """Those that give this role, or a higher one."""
+    enough = ROLE_NAMES[ROLE_NAMES.index(least) :] if least in ROLE_NAMES else ROLE_NAMES
+    return [
+        f"grant {each['id']} until {local_time_text(each['until'])}"
+        for each in found["grants"]
+        if each["role"] in enough
+    ]
+
+
+@click.command()
+@click.argument("role", type=ROLES)
+@click.option(
+    "--for", "for_s", default="8h", show_default=True, type=DurationParam(days_max=30), help="How long."
+)
+@click.option("--why", "reason", required=True, help="What it is for; the audit log has it.")
+@click.option("--who", help="Somebody else, as approvers are named: ann, group:finance, token:ID.")
+@click.option("--workflow", "workflows", multiple=True, help="Only for this one. May be repeated.")
+@change_request_options
+@node_option
+@json_option
+def ask_role(
+    role: Any,
+    for_s: float,
+    reason: str,
+    who: str | None,
+    workflows: tuple[str, ...],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Ask for a role for a time. An admin has to agree; who is one has it at once, for others too."""
+    made = call_node(
+        addresses,
+        lambda client: client.access.grant(role, reason=reason, for_s=for_s, who=who, workflows=workflows),
+    )
+    if as_json:
+        print_json(dict(made))
+        return
+    only = f" for {', '.join(made['workflows'])}" if made["workflows"] else ""
+    note(
+        one_line(
+            f"{made['who']} is {made['role']}{only} until {local_time_text(made['until'])}: grant {made['id']}"
+        )
+    )
+
+
+@click.command()
+@node_option
+@json_option
+def grants(addresses: list[str], as_json: bool) -> None:
+    """List the roles that somebody has for a time."""
+    found = call_node(addresses, lambda client: client.access.grants())
+    if as_json:
+        print_json([dict(each) for each in found])
+        return
+    if not found:
+        note("nobody has a role for a time; ask for one with: thaiyyal-node access ask ROLE --why REASON")
+        return
+    print_table(
+        ("ID", "WHO", "ROLE", "FOR", "UNTIL", "LAST USED", "MADE", "BY", "WHY"),
+        [
+            (
+                each["id"],
+                each["who"],
+                "(urgent)" if each.get("rules") else each["role"],
+                ", ".join(
+                    [format_policy_names([rule]) for rule in each.get("rules", ())] or each["workflows"]
+                )
+                or "everything",
+                "suspended" if each.get("suspended") else local_time_text(each["until"]),
+                age_text(each["used_at"]) if each.get("used_at") else "never",
+                age_text(each["made_at"]),
+                each["made_by"],
+                each["reason"],
+            )
+            for each in found
+        ],
+        drops=("MADE", "BY"),
+    )

@@ -1,0 +1,141 @@
+"""`access quota`: what tenants may have at once, and their shares."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import note, print_json, print_table
+from node.language.policies.policy import weight_max, weight_min
+from node.language.policies.resources import SizeInvalid, cpu_text, memory_text, parse_cpu, parse_memory
+from thaiyyal.client import Client
+from thaiyyal.errors import ApiError
+
+_NONE: Final = "none"
+_Columns = Mapping[str, tuple[str, Callable[[Any], object]]]
+_ADMISSION_COLUMNS: Final[_Columns] = {
+    "executions_live_max": ("EXECUTIONS", int),
+    "tasks_queued_max": ("TASKS", int),
+    "state_bytes_max": ("BYTES", int),
+    "payload_bytes_max": ("PAYLOAD BYTES", int),
+}
+_RESOURCE_COLUMNS: Final[_Columns] = {
+    "millicpu_max": ("CPU", cpu_text),
+    "memory_bytes_max": ("MEMORY", memory_text),
+    "share": ("SHARE", "{:g}".format),
+}
+
+
+class _Limit(click.ParamType):  # type: ignore[type-arg]  # older releases of click know of none
+    """An amount, or `none`."""
+
+    def __init__(self, name: str, parse: Callable[[str], float]) -> None:
+        self.name = name
+        self._parse = parse
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float | str:
+        """As click."""
+        try:
+            return _NONE if value == _NONE else self._parse(value)
+        except SizeInvalid as error:
+            self.fail(f"{value!r} {error}; `none` takes it away", param, ctx)
+
+
+def _parse_share(written: str) -> float:
+    try:
+        share = float(written)
+    except ValueError:
+        share = 0.0
+    if not weight_min <= share <= weight_max:
+        raise SizeInvalid(f"must be a number from {weight_min:g} to {weight_max:g}")
+    return share
+
+
+@click.command("quota")
+@click.argument("tenant", required=False)
+@click.option("--executions", "executions_live_max", type=click.IntRange(0), help="Live executions at once.")
+@click.option(
+    "--tasks", "tasks_queued_max", type=click.IntRange(0), help="Tasks that wait for a worker at once."
+)
+@click.option("--bytes", "state_bytes_max", type=click.IntRange(0), help="Bytes that live executions hold.")
+@click.option(
+    "--payload-bytes", "payload_bytes_max", type=click.IntRange(0), help="Bytes of uploads and big results."
+)
+@click.option(
+    "--cpu",
+    "millicpu_max",
+    type=_Limit("number", parse_cpu),
+    help="Processors of running steps at once; a computing step without `resources` counts as one.",
+)
+@click.option(
+    "--memory",
+    "memory_bytes_max",
+    type=_Limit("size", parse_memory),
+    help="Memory that running steps reserve at once, such as 200GiB.",
+)
+@click.option(
+    "--share", type=_Limit("number", _parse_share), help="Weight among tenants that wait; others have 1."
+)
+@click.option("--none", "nothing", is_flag=True, help="Take the tenant's own limits away.")
+@change_request_options
+@node_option
+@json_option
+def quota(tenant: str | None, nothing: bool, addresses: list[str], as_json: bool, **limits: Any) -> None:
+    """Show what tenants may have at once, or set it for one.
+
+    --executions, --tasks, --bytes and --payload-bytes are set together: with one of them, those that are not given are
+    as for every tenant. Each of --cpu, --memory and --share stays until it is given again; `none` takes it away.
+    """
+    given = {name: None if limit == _NONE else limit for name, limit in limits.items() if limit is not None}
+    if given and nothing:
+        raise click.UsageError("choose one: limits, or --none")
+    if not (given or nothing):
+        found = call_node(addresses, lambda client: client.access.quotas())
+        quotas = [each for each in found if tenant in (None, each["tenant"])]
+    elif tenant is None:
+        raise click.UsageError("say whose limits these are: thaiyyal-node access quota TENANT …")
+    else:
+        quotas = [call_node(addresses, lambda client: _set(client, tenant, given))]
+    if as_json:
+        print_json(quotas)
+    elif quotas:
+        _print(quotas)
+    else:
+        note(
+            "no tenant has limits of its own; set some with: thaiyyal-node access quota TENANT --executions 1000"
+        )
+
+
+async def _set(client: Client, tenant: str, given: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Without any that is given, all are taken away."""
+    try:
+        return await client.access.set_quota(
+            tenant, **(given or dict.fromkeys([*_ADMISSION_COLUMNS, *_RESOURCE_COLUMNS]))
+        )
+    except ApiError as refusal:
+        if refusal.code != "unknown_field":  # that is a node of an earlier release
+            raise
+        if given:
+            refusal.what_to_do = "--cpu, --memory and --share need feature level 14: upgrade all nodes first"
+            raise
+    return await client.access.set_quota(tenant)
+
+
+def _print(quotas: list[Mapping[str, Any]]) -> None:
+    has_resource_quotas = any(each.get(name) is not None for each in quotas for name in _RESOURCE_COLUMNS)
+    columns = {**_ADMISSION_COLUMNS, **(_RESOURCE_COLUMNS if has_resource_quotas else {})}
+    print_table(
+        ("TENANT", *(head for head, _ in columns.values())),
+        [
+            (
+                each["tenant"],
+                *("" if each[name] is None else text(each[name]) for name, (_, text) in columns.items()),
+            )
+            for each in quotas
+        ],
+    )

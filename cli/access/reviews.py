@@ -1,0 +1,282 @@
+"""`access review`: who may do what, and for each the question: keep it, or take it away?"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+import sys
+import unicodedata
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import IO, Any, Final
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import DurationParam, json_option, node_option
+from cli.ui.output import age_text, note, one_line, print_json, print_table
+
+Entry = Mapping[str, Any]
+_KEEP, _REVOKE, _UNDECIDED = "keep", "take-away", "?"
+_FILE_BYTES_MAX: Final = 16 * 1024 * 1024
+_LINE_CHARS_MAX: Final = 2_000
+"""Of a line, in which its id is looked for."""
+_HEAD: Final = re.compile(r"#\s*Tenant (\S+)\.\s")
+_ANSWER: Final = re.compile(r"(?:(keep)|take[- ]away)\s+(?!#)(\S.*)", re.IGNORECASE)
+_QUOTED: Final = re.compile(r'("(?:[^"\\]|\\["\\])*")(?:\s+#.*)?')
+_ID_END: Final = re.compile(r"(?<=\S)\s+#|$")
+_REVOCATION_MESSAGES: Final = {
+    "token": "is revoked",
+    "grant": "is over",
+    "signer": "has no keys any more",
+    "person": "is forbidden everything {where} by a new rule: copy it to your file of rules (`thaiyyal-node access "
+    "rules show{option}`), and end the login where it is issued",
+}
+
+
+@click.command("review")
+@click.option("--list", "only_lists", is_flag=True, help="Ask nothing; that is also so without a terminal.")
+@click.option(
+    "--due",
+    metavar="AGE",
+    type=DurationParam(days_max=3650),
+    help="Only what nobody has reviewed for so long: 80d.",
+)
+@click.option("--keep", metavar="ID", multiple=True, help="Keep this; may be repeated.")
+@click.option("--take-away", metavar="ID", multiple=True, help="Take this away; may be repeated.")
+@click.option("--form", is_flag=True, help="Print a form to fill in, for --answers.")
+@click.option(
+    "--answers",
+    metavar="FILE",
+    type=click.File("rb"),
+    help="Lines of `keep ID` and `take-away ID`.",
+)
+@change_request_options
+@node_option
+@json_option
+def review(
+    only_lists: bool,
+    due: float | None,
+    keep: tuple[str, ...],
+    take_away: tuple[str, ...],
+    form: bool,
+    answers: IO[bytes] | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """List who may do what, with the last use, and ask for each: keep it, or take it away?
+
+    It has the tenant's tokens, roles for a time, people and signers. What is taken away is gone at once. Each answer is
+    in the audit log, and evidence in `thaiyyal-node compliance report`.
+    """
+    is_answered = bool(keep or take_away or answers)
+    if is_answered + form + only_lists > 1:
+        raise click.UsageError("choose one: --list, --form, or answers")
+    found = call_node(addresses, lambda client: client.compliance.review())
+    chosen = _read_form(answers, found["tenant"], found["entries"]) if answers is not None else []
+    chosen += [(_KEEP, id) for id in keep] + [(_REVOKE, id) for id in take_away]
+    entries = [entry for entry in found["entries"] if due is None or _is_due(entry, due)]
+    if is_answered:
+        _send(addresses, _resolve_decisions(chosen, found["entries"]), found["entries"], as_json=as_json)
+        return
+    if as_json:
+        print_json({**found, "entries": entries})
+        return
+    if not entries:
+        note(f"tenant {found['tenant']} has nothing to review")
+    elif form:
+        click.echo(
+            f"# Tenant {found['tenant']}. Write {_KEEP} or {_REVOKE} in the place of each {_UNDECIDED}."
+        )
+        for entry in entries:
+            click.echo(
+                f"{_UNDECIDED} {_quote_id(entry['id'])}  # {one_line(_describe_entry(entry))}; "
+                f"last used: {_last_used_text(entry)}"
+            )
+    elif only_lists or not _has_terminal():
+        _print(entries)
+    else:
+        _send(addresses, _prompt_for_decisions(entries), entries, as_json=False)
+    if not found["has_all_people"]:
+        note(
+            "the audit log is too long to be searched for all people; your issuer of logins has the whole list"
+        )
+    if others := found["other_tenants"]:
+        named = ", ".join(others[:10]) + (" …" if len(others) > 10 else "")
+        note(f"other tenants have reviews of their own, with THAIYYAL_TENANT: {named}")
+
+
+def _has_terminal() -> bool:
+    return sys.stdin.isatty() and sys.stdout.isatty()
+
+
+def _is_due(entry: Entry, age_s: float) -> bool:
+    last = entry["review"]
+    if last is None or not last["is_kept"]:
+        return True
+    return datetime.fromisoformat(last["at"]) < datetime.now(UTC) - timedelta(seconds=age_s)
+
+
+def _role(entry: Entry) -> str:
+    if entry["kind"] == "signer":
+        return "signs workflows"
+    where = " everywhere" if entry["tenant"] == "*" else ""
+    only = f" for {', '.join(entry['workflows'])}" if entry["workflows"] else ""
+    return f"{entry['role'] or 'role not known'}{where}{only}"
+
+
+def _last_used_text(entry: Entry) -> str:
+    return (
+        age_text(entry["used_at"])
+        if entry["used_at"]
+        else "not known"
+        if entry["kind"] == "signer"
+        else "never"
+    )
+
+
+def _last_review_text(entry: Entry) -> str:
+    last = entry["review"]
+    if last is None:
+        return "never"
+    return f"{'kept' if last['is_kept'] else 'taken away'} {last['at'][:10]} by {last['by']}"
+
+
+def _describe_entry(entry: Entry) -> str:
+    until = f" until {entry['until'][:10]}" if entry["until"] else ""
+    by = f", given by {entry['given_by']}" if entry["given_by"] else ""
+    groups = f", in {', '.join(entry['groups'])}" if entry["groups"] else ""
+    return f"{entry['who']}: {_role(entry)}{until}{by}{groups}"
+
+
+def _print(entries: Iterable[Entry]) -> None:
+    print_table(
+        ("ID", "WHO", "ROLE", "UNTIL", "LAST USED", "REVIEWED"),
+        [
+            (
+                each["id"],
+                each["who"],
+                _role(each),
+                (each["until"] or "")[:10],
+                _last_used_text(each),
+                _last_review_text(each),
+            )
+            for each in entries
+        ],
+        drops=("UNTIL",),
+    )
+
+
+def _prompt_for_decisions(entries: Sequence[Entry]) -> dict[str, str]:
+    """Answers by id. Nothing has happened until they are sent."""
+    answers = {}
+    for place, entry in enumerate(entries, 1):
+        click.echo(one_line(f"{place}/{len(entries)}  {entry['id']}  {_describe_entry(entry)}"))
+        click.echo(f"  may: {', '.join(entry['may']) or ('nothing' if entry['role'] else 'not known')}")
+        click.echo(one_line(f"  last used: {_last_used_text(entry)}; reviewed: {_last_review_text(entry)}"))
+        if entry["is_own"]:
+            click.echo("  this is your own login: another admin reviews it")
+            continue
+        keys = click.Choice(["k", "t", "s", "q"], case_sensitive=False)
+        key = click.prompt("  [k]eep, [t]ake away, [s]kip, [q]uit and send", type=keys, show_choices=False)
+        if key == "q":
+            break
+        if key != "s":
+            answers[entry["id"]] = _KEEP if key == "k" else _REVOKE
+    revoked = [id for id, answer in answers.items() if answer == _REVOKE]
+    if revoked and not click.confirm(one_line(f"Take away {', '.join(revoked)}?")):
+        return {id: answer for id, answer in answers.items() if answer == _KEEP}
+    return answers
+
+
+def _quote_id(id: str) -> str:
+    """In a form. A login may have any name."""
+    return json.dumps(id, ensure_ascii=False) if "#" in id or id != id.strip() else id
+
+
+def _read_form(file: IO[bytes], tenant: str, entries: Iterable[Entry]) -> list[tuple[str, str]]:
+    """(answer, id) of a form. Raises exits.Stop."""
+    known: dict[str, list[str]] = {}  # an editor may compose letters otherwise
+    for entry in entries:
+        known.setdefault(unicodedata.normalize("NFC", entry["id"]), []).append(entry["id"])
+    found = []
+    for number, whole in enumerate(_decode_form(file).splitlines(), 1):
+        line, place = whole.strip()[:_LINE_CHARS_MAX], f"{file.name}, line {number}"
+        if (head := _HEAD.match(line)) and head[1] != tenant:
+            text = (
+                f"{file.name} is a form of tenant {head[1]}, not of {tenant}: set THAIYYAL_TENANT={head[1]}"
+            )
+            raise exits.Stop(text, exits.USAGE)
+        if not line or line[0] == "#" or (line[0] == _UNDECIDED and not _ANSWER.match(line[1:].lstrip())):
+            continue
+        if (answer := _ANSWER.fullmatch(line)) is None:
+            raise exits.Stop(
+                f"{place}: write `{_KEEP} ID` or `{_REVOKE} ID`, and nothing before it", exits.USAGE
+            )
+        ids = _candidate_ids(answer[2], known)
+        if len(ids) > 1:
+            text = f"{place} may mean {ids[0]!r} or {ids[1]!r}: put the id into double quotes"
+            raise exits.Stop(text, exits.USAGE)
+        found.append((_KEEP if answer[1] else _REVOKE, ids[0]))
+    return found
+
+
+def _decode_form(file: IO[bytes]) -> str:
+    """PowerShell writes what is redirected as UTF-16."""
+    content = file.read(_FILE_BYTES_MAX + 1)
+    if len(content) > _FILE_BYTES_MAX:
+        raise exits.Stop(f"{file.name} has more than {_FILE_BYTES_MAX} bytes", exits.USAGE)
+    is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        return content.decode("utf-16" if is_wide else "utf-8-sig")
+    except UnicodeDecodeError as error:
+        number = error.object.count(b"\n", 0, error.start) + 1
+        text = f"{file.name}, line {number} is no text in UTF-8: save the file as that"
+        raise exits.Stop(text, exits.USAGE) from None
+
+
+def _candidate_ids(text: str, known: Mapping[str, list[str]]) -> list[str]:
+    """Those that it may mean, without the remark behind it; one at least."""
+    if (quoted := _QUOTED.fullmatch(text)) is not None:
+        return [json.loads(quoted[1], strict=False)]
+    prefixes = [text[: end.start()] for end in _ID_END.finditer(text)]
+    return [id for each in prefixes for id in known.get(unicodedata.normalize("NFC", each), ())] or prefixes[
+        :1
+    ]
+
+
+def _resolve_decisions(chosen: Iterable[tuple[str, str]], entries: Iterable[Entry]) -> dict[str, str]:
+    """Answers by id; a token may be named as `access list` does. Raises exits.Stop before anything is sent."""
+    known = {entry["id"] for entry in entries}
+    answers: dict[str, str] = {}
+    for answer, given in chosen:
+        id = f"token:{given}" if f"token:{given}" in known else given
+        if id not in known and answer == _KEEP:
+            text = f"there is no {given!r} to review; nothing was sent. `thaiyyal-node access review --list` has all"
+            raise exits.Stop(text, exits.USAGE)
+        if answers.setdefault(id, answer) != answer:
+            raise exits.Stop(f"{given!r} is to be kept and to be taken away; choose one", exits.USAGE)
+    return answers
+
+
+def _send(
+    addresses: list[str], answers: Mapping[str, str], entries: Sequence[Entry], *, as_json: bool
+) -> None:
+    keep = [id for id, answer in answers.items() if answer == _KEEP]
+    revoked = [id for id, answer in answers.items() if answer == _REVOKE]
+    call_node(addresses, lambda client: client.compliance.answer_review(keep=keep, take_away=revoked))
+    unanswered = [entry["id"] for entry in entries if entry["id"] not in answers]
+    if as_json:
+        print_json({"kept": keep, "taken_away": revoked, "not_answered": unanswered})
+        return
+    for entry in entries:
+        if answers.get(entry["id"]) == _REVOKE:
+            tenant = entry["tenant"]
+            where, option = ("in all tenants", " --everywhere") if tenant == "*" else (f"in {tenant}", "")
+            click.echo(
+                f"{one_line(entry['id'])} {_REVOCATION_MESSAGES[entry['kind']].format(where=where, option=option)}"
+            )
+    click.echo(f"kept: {len(keep)}, taken away: {len(revoked)}, not answered: {len(unanswered)}")

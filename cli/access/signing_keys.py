@@ -1,0 +1,81 @@
+"""`access keys`: whose SSH keys sign workflows."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import asdict
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import read_bytes
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import age_text, note, print_json, print_table
+from thaiyyal.api.access.signing import public_key_text
+
+_FILE_BYTES_MAX = 16_384
+"""Of a key or a signature: a node takes no more."""
+
+keys = CommandGroup(help="Say whose SSH keys sign workflows; rules ask for them by context.signers.")
+
+
+def read_key_or_signature(path: str, text_of: Callable[[bytes], str]) -> str:
+    """A public key or a signature, `-` for standard input. Ends the command for what is none."""
+    if "PRIVATE KEY" in path or "\n" in path:  # an error would show it
+        raise exits.Stop("give the name of a file, not what is in it", exits.USAGE)
+    try:
+        return text_of(read_bytes(path, _FILE_BYTES_MAX))
+    except ValueError as error:
+        raise exits.Stop(f"{path}: {error}", exits.USAGE) from None
+
+
+@keys.command("add")
+@click.argument("name")
+@click.argument("file", metavar="KEY.pub")
+@change_request_options
+@node_option
+@json_option
+def add_command(name: str, file: str, addresses: list[str], as_json: bool) -> None:
+    """Let what this key signs count as signed by NAME, who may have several keys."""
+    text = read_key_or_signature(file, public_key_text)
+    key = call_node(addresses, lambda client: client.access.add_key(name, text))
+    if as_json:
+        print_json(asdict(key))
+        return
+    click.echo(f"{key.name} {key.fingerprint}")
+    note(f'a rule asks for it by: context.signers.contains("{key.name}")')
+
+
+@keys.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List the keys, with their fingerprints as ssh-keygen -l shows them."""
+    found = call_node(addresses, lambda client: client.access.keys())
+    if as_json:
+        print_json([asdict(key) for key in found])
+        return
+    if not found:
+        note("there are no signing keys; add one with: thaiyyal-node access keys add NAME KEY.pub")
+        return
+    print_table(
+        ("NAME", "FINGERPRINT", "TYPE", "COMMENT", "ADDED", "BY"),
+        [
+            (key.name, key.fingerprint, key.type, key.comment, age_text(key.added_at), key.added_by)
+            for key in found
+        ],
+        drops=("BY", "ADDED", "TYPE"),
+    )
+
+
+@keys.command("remove")
+@click.argument("name")
+@click.argument("fingerprint", required=False)
+@change_request_options
+@node_option
+def remove_command(name: str, fingerprint: str | None, addresses: list[str]) -> None:
+    """Take back the keys of NAME, or one of them. Versions that they have signed stay."""
+    call_node(addresses, lambda client: client.access.remove_key(name, fingerprint=fingerprint))
+    note(f"what {fingerprint or name} signs counts no more; versions that are registered stay")

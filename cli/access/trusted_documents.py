@@ -1,0 +1,171 @@
+"""`access documents`: the GraphQL documents that a cluster keeps under their hash."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import InvalidDocumentFile
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, complete_file_path, json_option, node_option
+from cli.graphql.document_files import DocumentFile, read_document
+from cli.ui.output import age_text, note, one_line, print_json, print_table, size_text
+from thaiyyal.api.access.control import TrustedDocument
+from thaiyyal.client import ApiError, Client
+
+_ERROR_LOCATION: Final = re.compile(r"line ([0-9]+), column ([0-9]+): (.*)", re.DOTALL)
+_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
+_name_chars_max: Final = 200
+"""A node takes no more."""
+
+documents = CommandGroup(
+    help="Keep trusted GraphQL documents: all that a token with --documents-only may run."
+)
+
+
+@documents.command("put")
+@click.argument("paths", metavar="FILE…", nargs=-1, required=True, shell_complete=complete_file_path)
+@click.option("--dry-run", is_flag=True, help="Check them and print their ids; keep nothing.")
+@change_request_options
+@node_option
+@json_option
+def put_command(paths: tuple[str, ...], dry_run: bool, addresses: list[str], as_json: bool) -> None:
+    """Check all files, keep them if none has a problem, and print the id of each.
+
+    The id is the SHA-256 of the text in UTF-8, with LF for line ends, and without a byte-order mark and blank lines at
+    the end: for a file that is saved so, what sha256sum says.
+    """
+    problems: dict[str, list[str]] = {path: [] for path in paths}
+    files: list[DocumentFile] = []
+    for path in problems:
+        try:
+            files.append(read_document(path))
+        except InvalidDocumentFile as error:
+            problems[path].append(error.message)
+
+    async def work(client: Client) -> list[dict[str, Any]]:
+        for file in files:
+            problems[file.path] += await _validate_document(client, file)
+        _exit_on_problems(problems)
+        stored = []
+        for file in files:
+            document_id = file.id if dry_run else (await _put(client, file)).id
+            stored.append({"file": file.path, "id": document_id})
+            if not as_json:  # at once: a later one may be refused
+                click.echo(f"{document_id}  {file.path}")
+        return stored
+
+    stored = call_node(addresses, work)
+    if as_json:
+        print_json(stored)
+    for file in files:
+        if not file.is_as_saved:
+            note(
+                f"{file.path}: its id is not what sha256sum says, but that of the text in UTF-8 with LF, without a "
+                "byte-order mark and blank lines at the end"
+            )
+
+
+async def _put(client: Client, file: DocumentFile, *, dry_run: bool = False) -> TrustedDocument:
+    name = "" if file.path == "-" else Path(file.path).stem[:_name_chars_max]
+    return await client.access.put_document(file.text, name=name, dry_run=dry_run)
+
+
+async def _validate_document(client: Client, file: DocumentFile) -> list[str]:
+    """Lines that begin with the place, as editors read them. Raises the refusals that are not about this file."""
+    try:
+        await _put(client, file, dry_run=True)
+    except ApiError as refusal:
+        if refusal.status not in (400, 413, 422):
+            raise
+        messages = [str(problem["message"]) for problem in refusal.problems] or [refusal.detail]
+        return [
+            f"{file.path}:{found[1]}:{found[2]}: {found[3]}"
+            if (found := _ERROR_LOCATION.match(message))
+            else f"{file.path}: {message}"
+            for message in messages
+        ]
+    return []
+
+
+def _exit_on_problems(problems: dict[str, list[str]]) -> None:
+    lines = [line for found in problems.values() for line in found]
+    if not lines:
+        return
+    for line in lines:
+        click.echo(one_line(line), err=True)
+    wrong = sum(map(bool, problems.values()))
+    count = "1 problem" if len(lines) == 1 else f"{len(lines)} problems"
+    raise exits.Stop(f"{count} in {wrong} of {len(problems)} files; none was kept", exits.NOT_OK)
+
+
+@documents.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List the documents; each is named after its file."""
+    found = call_node(addresses, lambda client: client.access.documents())
+    if as_json:
+        print_json([{name: value for name, value in asdict(one).items() if name != "text"} for one in found])
+        return
+    if not found:
+        note("there are no trusted documents; keep some with: thaiyyal-node access documents put FILE")
+        return
+    print_table(
+        ("ID", "NAME", "SIZE", "MADE", "BY"),
+        [
+            (one.id, one.name, size_text(one.bytes), age_text(one.created_at), one.created_by)
+            for one in sorted(found, key=lambda one: (one.name, one.created_at))
+        ],
+        drops=("BY", "SIZE", "MADE"),
+    )
+
+
+@documents.command("show")
+@click.argument("named", metavar="ID|FILE")
+@node_option
+@json_option
+def show_command(named: str, addresses: list[str], as_json: bool) -> None:
+    """Print the text of a document, as it is kept."""
+    (document_id,) = _resolve_ids([named])
+    document = call_node(addresses, lambda client: client.access.get_document(document_id))
+    if as_json:
+        print_json(asdict(document))
+        return
+    click.echo((document.text or "").encode(), nl=False)  # its very bytes: saved again, it has the same id
+
+
+@documents.command("delete")
+@click.argument("named", metavar="ID|FILE…", nargs=-1, required=True)
+@change_request_options
+@node_option
+def delete_command(named: tuple[str, ...], addresses: list[str]) -> None:
+    """Forget documents, by their ids or by the files that were put."""
+    ids = _resolve_ids(named)
+
+    async def work(client: Client) -> None:
+        for document_id in ids:
+            await client.access.delete_document(document_id)
+            note(f"{document_id} is trusted no more")
+
+    call_node(addresses, work)
+
+
+def _resolve_ids(named: Sequence[str]) -> list[str]:
+    """Each once."""
+    for word in named:
+        if not _ID.fullmatch(word) and word != "-" and not os.path.exists(word):
+            raise exits.Stop(
+                f"{word} is no file, and no whole id; see them with: thaiyyal-node access documents list",
+                exits.USAGE,
+            )
+    ids = (word if _ID.fullmatch(word) else read_document(word).id for word in named)
+    return list(dict.fromkeys(f"sha256:{found.removeprefix('sha256:')}" for found in ids))

@@ -1,0 +1,125 @@
+"""`access identity`: the issuer of steps' names, its keys, and its documents for a bucket."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path, PurePosixPath
+from typing import Any, Final
+from urllib.parse import unquote
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, confirm, json_option, node_option, yes_option
+from cli.ui.output import note, one_line, print_json, print_table
+
+_FOLDER: Final = ".well-known"
+_STATUS: Final = {"next": "published, signs next", "signs": "signs", "old": "published, has signed"}
+
+identity = CommandGroup(help="The names that steps show to others: their issuer, and its keys.")
+
+
+@identity.command("show")
+@click.argument("step", metavar="[WORKFLOW/STEP]", required=False)
+@node_option
+@json_option
+def show_command(step: str | None, addresses: list[str], as_json: bool) -> None:
+    """Show the issuer and its keys; of a step, as rules call it, the name that others are told to trust."""
+    if step is None:
+        _show(call_node(addresses, lambda client: client.access.identity()), as_json)
+        return
+    workflow, _, step_id = step.rpartition("/")
+    if not workflow or not step_id:
+        raise click.UsageError(f"{step!r} is not WORKFLOW/STEP, such as refund/pay_out")
+    found = call_node(
+        addresses, lambda client: client.access.identity(workflow=workflow, step=unquote(step_id))
+    )
+    if as_json:
+        print_json(dict(found))
+    else:
+        click.echo(one_line(found["name"]))
+
+
+@identity.command("export")
+@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
+@node_option
+@json_option
+def export_command(directory: Path, addresses: list[str], as_json: bool) -> None:
+    """Write the documents that nodes serve into DIRECTORY/.well-known, for a bucket or a web server.
+
+    That is for clouds which cannot reach a node: --identity-issuer is then the address of the bucket. Run it every
+    hour, and copy the files there: a new key signs a day after it was published.
+    """
+    found = call_node(addresses, lambda client: client.access.identity(documents=True))
+    folder = directory / _FOLDER
+    files = {folder / PurePosixPath(path).name: text for path, text in found["documents"].items()}
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        for path, text in files.items():
+            temporary = path.with_name(
+                f"{path.name}.new"
+            )  # a server that reads meanwhile finds the old one, whole
+            temporary.write_text(text, encoding="utf-8")
+            os.replace(temporary, path)
+    except OSError as error:
+        raise exits.Stop(f"{error.filename} cannot be written: {error.strerror}", exits.NOT_OK) from None
+    if as_json:
+        print_json({"issuer": found["issuer"], "files": [str(path) for path in files]})
+        return
+    for path in files:
+        click.echo(path)
+    if found["issuer_node"]:
+        note(
+            f"these name a node as the issuer ({one_line(found['issuer'])}): for a bucket start the voters with "
+            "--identity-issuer and its address, and export again"
+        )
+    else:
+        note(
+            f"serve them at {one_line(found['issuer']).rstrip('/')}/{_FOLDER}/, the JSON as application/json"
+        )
+
+
+@identity.command("rotate")
+@click.option("--now", "at_once", is_flag=True, help="For a key that has leaked: withdraw all keys at once.")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def rotate_command(at_once: bool, yes: bool, addresses: list[str], as_json: bool) -> None:
+    """Publish a new key, which signs a day later; no name is refused meanwhile. That also happens by itself."""
+    if at_once:
+        confirm(
+            "Names that steps hold end now, and who keeps a copy of the keys takes no new ones. Go on?", yes
+        )
+    _show(call_node(addresses, lambda client: client.access.rotate_identity(at_once=at_once)), as_json)
+    if at_once and not as_json:
+        note(
+            "where copies of the keys or of the CA are kept, replace them now: thaiyyal-node access identity export"
+        )
+
+
+def _show(found: Mapping[str, Any], as_json: bool) -> None:
+    if as_json:
+        print_json(dict(found))
+        return
+    click.echo(f"issuer  {one_line(found['issuer'])}")
+    click.echo(f"names   spiffe://{one_line(found['trust_domain'])}/TENANT/WORKFLOW/STEP")
+    print_table(
+        ("KEY", "STATUS", "SINCE", "UNTIL"),
+        [
+            (key["id"], _STATUS.get(key["status"], key["status"]), _time(key["since"]), _time(key["until"]))
+            for key in found["keys"]
+        ],
+        drops=("SINCE",),
+    )
+    if found["issuer_node"]:
+        note(
+            "the issuer is the address of one node; start the voters with --identity-issuer URL to choose it"
+        )
+
+
+def _time(moment: str | None) -> str:
+    return "it is replaced" if moment is None else f"{moment[:16].replace('T', ' ')} UTC"

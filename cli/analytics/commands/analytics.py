@@ -1,0 +1,29 @@
+"""Ask about ended executions: SQL, where time goes, paths, goals.
+
+\b
+  thaiyyal-node analytics compare order  # slower than last week? where?
+  thaiyyal-node analytics time order --last 7d
+  thaiyyal-node analytics sql 'select count(*) from executions'
+
+Answers go to standard output; how fresh they are, and what they may lack, to standard error.
+"""
+
+from __future__ import annotations
+
+from cli.analytics import comparison, exchange, insights, saved_queries, slos, sql, status
+from cli.common.options import CommandGroup
+
+SECTION = "Look at executions"
+ORDER = 155
+
+command = CommandGroup(
+    commands=[
+        *sql.COMMANDS,
+        *insights.COMMANDS,
+        *comparison.COMMANDS,
+        *slos.COMMANDS,
+        *saved_queries.COMMANDS,
+        *status.COMMANDS,
+        *exchange.COMMANDS,
+    ]
+)

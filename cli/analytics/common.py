@@ -1,0 +1,149 @@
+"""What the commands that ask the tables share: the period, how fresh an answer is, and what to try after an empty
+one."""
+
+from __future__ import annotations
+
+import difflib
+import shlex
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, TypeVar
+
+import click
+from rich.text import Text
+
+from cli.analytics.formatting import count_text, period_text
+from cli.common.node_calls import call_node
+from cli.common.options import Command
+from cli.ui.output import abbreviate_list, age_text, err_console, note, one_line, strip_control_chars
+from thaiyyal.api.analytics.queries import Analytics, JsonObject, Period
+from thaiyyal.client import ApiError, ClientError
+
+T = TypeVar("T")
+Gaps = Sequence[Mapping[str, str]]
+
+_STALE_AFTER: Final = timedelta(minutes=1)
+_CLI_WORDING: Final = {
+    "`GET /v1/analytics/goals`": "`thaiyyal-node analytics goal list`",
+    "`GET /v1/analytics/queries`": "`thaiyyal-node analytics query list`",
+    "`GET /v1/analytics/dashboards`": "`thaiyyal-node analytics dashboard list`",
+    **{
+        f"query parameter {name}:": f"--{name}:" for name in ("last", "since", "until", "versions", "periods")
+    },
+    "give its value in `params`": "give its value with --param NAME=VALUE",
+}
+"""What refusals say in the words of the API, in those of the command."""
+
+all_tenants_option = click.option(
+    "--all-tenants", is_flag=True, help="Of all tenants; it needs a role that holds for all."
+)
+
+
+def period_options(command: Command) -> Command:
+    """The fields of `Period`."""
+    options = (
+        click.option("--last", metavar="DURATION", help="What ended within so long: 90m, 30d. Else 7d."),
+        click.option("--since", metavar="TIME", help="Or from then on: 2026-11-01, 2026-11-01T08:00+01:00."),
+        click.option("--until", metavar="TIME", help="And before then. Times are UTC unless they say."),
+        click.option("--version", type=click.IntRange(1, 2**31 - 1), metavar="N", help="Only this version."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def call_analytics(addresses: list[str], request: Callable[[Analytics], Coroutine[Any, Any, T]]) -> T:
+    """As `ask`."""
+    try:
+        return call_node(addresses, lambda client: request(client.analytics))
+    except ApiError as error:
+        detail, error.detail = error.detail, reword_api_error(error.detail)
+        error.problems = [{**p, "message": reword_api_error(str(p.get("message")))} for p in error.problems]
+        if error.code == "too_large" or any(words in detail for words in _CLI_WORDING):
+            error.what_to_do = ""  # the detail says it better, and the limits of a query cannot be raised
+        raise
+
+
+def reword_api_error(detail: str) -> str:
+    """It may quote a query or a cell that somebody else wrote."""
+    for words, typed in _CLI_WORDING.items():
+        detail = detail.replace(words, typed)
+    return strip_control_chars(detail)
+
+
+def print_freshness(complete_until: str, gaps: Gaps, *, as_json: bool = False) -> None:
+    """JSON has both; gaps are named all the same, since a program may not look for them."""
+    if not as_json:
+        is_old = datetime.now(UTC) - datetime.fromisoformat(complete_until) > _STALE_AFTER
+        note(f"complete until {complete_until}" + (f" ({age_text(complete_until)})" if is_old else ""))
+    warn_of_gaps(gaps)
+
+
+def warn_of_gaps(gaps: Gaps) -> None:
+    """Print a warning for each period whose executions may be missing from a result."""
+    for gap in gaps:
+        _warn(f"this result is incomplete: {gap_text(gap)}")
+
+
+def warn_of_withheld(withheld: Iterable[Mapping[str, Any]]) -> None:
+    """Print a warning for each fact that is NULL in some rows because of encrypted data."""
+    for text in dict.fromkeys(each["text"] for each in withheld):
+        _warn(f"values are withheld: {one_line(text)}")
+
+
+def _warn(text: str) -> None:
+    err_console().print(Text(f"warning: {text}", style="bold yellow"))
+
+
+def gap_text(gap: Mapping[str, str]) -> str:
+    """When, and why."""
+    return one_line(
+        f"executions that ended from {gap['since']} to {gap['until']} may be missing: {gap['text']}"
+    )
+
+
+def explain_empty_result(addresses: list[str], workflow: str, period: Period) -> None:
+    """For an answer without executions."""
+    known = _known_workflows(addresses)
+    if known is None:
+        note("no executions in this period: look at the workflow's name, and at --last")
+    elif (own := known.get(workflow)) is None:
+        note(one_line(unknown_workflow_text(workflow, known)))
+    else:
+        version = period.get("version")
+        which = f" of version {version}" if version else ""
+        has = f"{count_text(own['executions'], 'execution')} {period_text(own['since'], own['until'])}"
+        wider = f"--since {own['since'][:10]}" + (", or leave out --version" if version else "")
+        note(one_line(f"no executions{which} in this period; {workflow} has {has}: try {wider}"))
+
+
+def report_if_unknown(addresses: list[str], workflow: str) -> bool:
+    """Whether the tables have no execution of it at all, which is said."""
+    known = _known_workflows(addresses)
+    if known is None or workflow in known:
+        return False
+    note(one_line(unknown_workflow_text(workflow, known)))
+    return True
+
+
+def _known_workflows(addresses: list[str]) -> dict[str, JsonObject] | None:
+    """None: it cannot be had. It is only for a hint, so the answer before it stands."""
+    try:
+        found = call_analytics(addresses, lambda analytics: analytics.workflows())
+    except ClientError:
+        return None
+    return {each["workflow"]: each for each in found["workflows"]}
+
+
+def unknown_workflow_text(workflow: str, known: Collection[str]) -> str:
+    """With what may have been meant."""
+    text = f"no execution of {workflow!r} has ended"
+    name, at, pin = workflow.partition("@")
+    if at and pin.isdigit() and name in known:
+        return f"{text}; for a version write: {shlex.quote(name)} --version {pin}"
+    folded = {name.casefold().removeprefix("log/"): name for name in known if name}
+    if matches := difflib.get_close_matches(workflow.casefold().removeprefix("log/"), folded, n=3):
+        return f"{text}; did you mean {' or '.join(repr(folded[name]) for name in matches)}?"
+    if not known:
+        return f"{text}, nor of another workflow"
+    return f"{text}; `thaiyyal-node analytics workflows` lists those that have: {abbreviate_list(known)}"

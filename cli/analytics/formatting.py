@@ -1,0 +1,118 @@
+"""Figures for people, in columns."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+import click
+from rich.cells import cell_len
+from rich.text import Text
+
+from cli.ui.output import one_line, out_console, print_table
+
+NO_VALUE: Final = "–"
+_GAP: Final = 2
+_padded_width_max: Final = 60
+"""A cell that is wider moves the rest of its own line, and is not cut."""
+_UNITS: Final = ((2 * 86400, 86400, "d"), (2 * 3600, 3600, "h"), (120, 60, "min"), (0.9995, 1, "s"))
+
+
+def seconds_text(seconds: float | None) -> str:
+    """To three digits: `412 ms`, `1.25 s`, `3.5 min`."""
+    if seconds is None:
+        return NO_VALUE
+    for least, size, unit in _UNITS:
+        if abs(seconds) >= least:
+            return f"{number_text(seconds / size)} {unit}"
+    return f"{number_text(seconds * 1000)} ms"
+
+
+def number_text(number: float | None) -> str:
+    """To three digits, or to the unit; never with an exponent."""
+    if number is None:
+        return NO_VALUE
+    return f"{number:,.0f}" if abs(number) >= 100 else f"{round(number, 3) + 0.0:.3g}"
+
+
+def share_text(share: float | None) -> str:
+    """`12.5 %` of 0.125. Neither a few nor nearly all are rounded to none or to all."""
+    if share is None:
+        return NO_VALUE
+    digits = next((n for n in range(1, 7) if round(share * 100, n) not in (0, 100)), 1)
+    return f"{round(share * 100, digits) + 0.0:,.{digits}f}".removesuffix(".0") + " %"
+
+
+def count_text(count: int, noun: str) -> str:
+    """`1 execution`, `1,200 executions`."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def minute_text(timestamp: str | None) -> str:
+    """Of an RFC 3339 time; in UTC, as periods are."""
+    return (
+        NO_VALUE
+        if timestamp is None
+        else f"{datetime.fromisoformat(timestamp).astimezone(UTC):%Y-%m-%d %H:%M}"
+    )
+
+
+def period_text(since: str | None, until: str | None) -> str:
+    """Either end may be open."""
+    if since is None:
+        return "at any time" if until is None else f"before {minute_text(until)} UTC"
+    if until is None:
+        return f"since {minute_text(since)} UTC"
+    return f"from {minute_text(since)} to {minute_text(until)} UTC"
+
+
+def print_line(text: str, style: str = "") -> None:
+    """A line of an answer."""
+    out_console().print(Text(one_line(text), style=style))
+
+
+def print_list(
+    headings: Sequence[str],
+    rows: Sequence[Sequence[str]],
+    *,
+    left: Collection[int],
+    drops: Sequence[str] = (),
+) -> None:
+    """An answer that is one table: in a pipe its lines are for cut and awk."""
+    if sys.stdout.isatty():
+        print_columns(headings, rows, left=left, drops=drops)
+    else:
+        print_table(headings, rows)
+
+
+def print_columns(
+    headings: Sequence[str],
+    rows: Sequence[Sequence[str]],
+    *,
+    left: Collection[int] = (0,),
+    drops: Sequence[str] = (),
+) -> None:
+    """With headings, in a pipe too. Columns are flush right, but for those at the places `left`. On a narrow screen
+    those of `drops` are left out, in their order; what is still too wide the terminal wraps."""
+    lines = [[one_line(cell) for cell in row] for row in (headings, *rows)]
+    widths = {
+        index: min(_padded_width_max, max(cell_len(line[index]) for line in lines))
+        for index in range(len(headings))
+    }
+    console = out_console()
+    for heading in drops:
+        if heading in headings and sum(widths.values()) + _GAP * (len(widths) - 1) > console.width:
+            del widths[headings.index(heading)]
+
+    def padded(line: Sequence[str]) -> str:
+        cells = []
+        for index, width in widths.items():
+            padding = " " * (width - cell_len(line[index]))
+            cells.append(line[index] + padding if index in left else padding + line[index])
+        return (" " * _GAP).join(cells).rstrip()
+
+    console.print(Text(padded(lines[0]), style="bold"))
+    if rows:
+        click.echo("\n".join(map(padded, lines[1:])))

@@ -1,0 +1,268 @@
+"""Calls that wait until others have agreed, as people read them."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime, timedelta
+from difflib import unified_diff
+from typing import Any, Final
+from urllib.parse import unquote
+
+import click
+
+from cli.ui.output import json_text, one_line
+from node.language.classification.changes import describe_classification_changes
+from thaiyyal.api.approvals.decisions import ChangeRequest
+from thaiyyal.client import WaitsForAgreement
+
+_OPERATION_PHRASES: Final = {
+    "grantRole": "asks for a role",
+    "putRules": "changes the rules",
+    "putClusterRules": "changes the rules of all tenants",
+    "newDataKey": "makes a data key",
+    "newLinkKey": "makes a link key",
+    "rollBackWorkflow": "rolls back",
+    "holdRelease": "holds the release of",
+    "goOnWithRelease": "goes on with the release of",
+    "putWorkflowLabel": "moves a label of",
+    "deleteWorkflowLabel": "deletes a label of",
+    "originalSave": "registers",
+    "originalDelete": "deletes",
+    "originalExecute": "starts",
+    "originalExecuteSaved": "starts",
+}
+"""Of operations whose names do not say it."""
+_REPLACEMENT_FIELDS: Final = {"registerWorkflow": "workflow", "putRules": "text", "putClusterRules": "text"}
+"""Of operations whose body has more than what takes the place of `before`: the field that does."""
+_SIGNATURE_FIELDS: Final = ("file", "signatures")
+"""Of a signed workflow. The node has checked that `workflow` and `signers` are what they say."""
+_PRECONDITION_FIELDS: Final = ("if_revision", "key")
+"""Fields of a body that say when it is to be done, not what."""
+
+
+def pending_approval_text(error: WaitsForAgreement) -> str:
+    """`payout waits for 1 of finance: rq-17, until tomorrow 14:02`"""
+    thing = error.thing.removeprefix("workflow ")
+    thing = "this" if thing.startswith("the ") else thing
+    until = local_time_text(error.until)
+    return one_line(f"{thing} waits for {' and '.join(error.waits_for)}: {error.request}, until {until}")
+
+
+def print_pending_approval(error: WaitsForAgreement, *, before: str = "") -> None:
+    """That on standard error, after why it could not go ahead."""
+    if error.not_urgent:
+        click.echo(f"{before}it cannot go ahead: {one_line(error.not_urgent)}", err=True)
+    click.echo(before + pending_approval_text(error), err=True)
+
+
+def next_steps_text(error: WaitsForAgreement) -> str:
+    """For whoever has sent it."""
+    then = (
+        "It is not kept: when they have agreed, run the same command again, within a day."
+        if error.send_again
+        else "It is done when they agree."
+    )
+    return (
+        f"{then} Wait for that: thaiyyal-node decisions wait {error.request}\n"
+        f"Take it back: thaiyyal-node decisions withdraw {error.request}"
+    )
+
+
+def still_open_text(error: WaitsForAgreement) -> str:
+    """For whoever has stopped waiting for it."""
+    return f"{error.request} stays open. {next_steps_text(error)}"
+
+
+def approval_due_text(decision: ChangeRequest) -> str:
+    """Of a call that went ahead as urgent."""
+    return f"done, and needs the agreement of {required_approvers_text(decision)}"
+
+
+def required_approvers_text(decision: ChangeRequest) -> str:
+    """`1 of finance, until tomorrow 14:02`"""
+    return one_line(f"{' and '.join(decision.waits_for)}, until {local_time_text(decision.until)}")
+
+
+def created_resource_text(decision: ChangeRequest) -> str:
+    """`execution 0001a2…`: what a call of one's own has started or made; empty where nothing is known."""
+    body = (decision.answer or {}).get("body")
+    if not isinstance(body, dict):
+        return ""
+    if "id" not in body:
+        return f"revision {body['revision']}" if "revision" in body else ""
+    if "workflow_id" in body and "status" in body:
+        return f"execution {body['id']}"
+    return f"{body['id']} version {body['version']}" if "version" in body else str(body["id"])
+
+
+def local_time_text(time: str, now: datetime | None = None) -> str:
+    """`14:02`, `tomorrow 14:02` or `Fri 2026-12-25 14:02`, on the clocks of this machine."""
+    moment, today = datetime.fromisoformat(time).astimezone(), (now or datetime.now(UTC)).astimezone().date()
+    if moment.date() == today:
+        return f"{moment:%H:%M}"
+    return f"tomorrow {moment:%H:%M}" if moment.date() == today + timedelta(1) else f"{moment:%a %F %H:%M}"
+
+
+def describe_change_request(decision: ChangeRequest) -> str:
+    """`ann registers payout`. A login that is none of the company's issuer keeps its kind."""
+    name = decision.by.removeprefix("jwt:")
+    return f"{decision.by if ':' in name else name} {_describe_action(decision)}"
+
+
+def _describe_action(decision: ChangeRequest) -> str:
+    operation, thing = decision.operation, decision.thing
+    kind, _, name = thing.partition(" ")
+    shown = name if kind == "workflow" else thing
+    if operation in _OPERATION_PHRASES:
+        return _OPERATION_PHRASES[operation] if kind == "the" else f"{_OPERATION_PHRASES[operation]} {shown}"
+    verb, *nouns = re.findall("[A-Z]?[a-z]+", operation)
+    verb = f"{verb[:-1]}ies" if verb.endswith("ry") else f"{verb}s"
+    noun = " ".join(nouns).lower()
+    if noun == kind:
+        return f"{verb} {shown}"
+    action = " ".join(filter(None, (verb, noun, _name_in_path(decision))))
+    return action if kind == "the" else f"{action} of {shown}"
+
+
+def change_text(decision: ChangeRequest) -> str:
+    """`1 step changed`: what is new in a call that was asked for as a whole; empty where its name says all."""
+    body, before = _request_body(decision), decision.raw.get("before")
+    if decision.operation == "grantRole":
+        return _role_text(body) if body else ""
+    if decision.operation == "registerWorkflow" and isinstance(body.get("workflow"), dict):
+        return "" if _lacks_previous_value(decision) else _steps_changed(before or {}, body["workflow"])
+    if move := decision.raw.get("move"):
+        steps = f", {_steps_changed(move['before'] or {}, move['after'])}" if move["after"] else ""
+        return _move_text(move) + steps
+    return "only a dry run" if body.get("dry_run") is True else ""
+
+
+def _move_text(move: Mapping[str, Any]) -> str:
+    """`live from version 7 to version 8`"""
+    old, new = (f"version {move[end]}" if move[end] else "nothing" for end in ("from_version", "to_version"))
+    return f"{move['label']} from {old} to {new}"
+
+
+def _role_text(body: Mapping[str, Any]) -> str:
+    """`admin for 2 h, for INC-812`"""
+    text = str(body.get("role"))
+    if body.get("who"):
+        text += f" for {body['who']}"
+    if isinstance(body.get("workflows"), list) and body["workflows"]:
+        text += f" in {', '.join(map(str, body['workflows']))}"
+    if isinstance(seconds := body.get("for_s"), int | float):
+        size, unit = next((each for each in _UNITS if seconds >= each[0]), (1, "s"))
+        text += f", {round(seconds / size, 1):g} {unit}"
+    return f"{text}, for {body.get('reason')}"
+
+
+_UNITS: Final = ((86400, "d"), (3600, "h"), (60, "min"))
+
+
+def _name_in_path(decision: ChangeRequest) -> str:
+    """Which execution, schedule or value: a rule knows only its workflow, or the tenant."""
+    parts = decision.raw.get("request", {}).get("path", "").partition("?")[0].split("/")
+    index = 4 if parts[2:3] in (["access"], ["cluster"], ["encryption"]) else 3
+    name = unquote(parts[index]) if parts[1:2] == ["v1"] and len(parts) > index else ""
+    return "" if name == decision.thing.partition(" ")[2] else name
+
+
+def _steps_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> str:
+    if not before:
+        return "new"
+    old, new = _steps_of(before), _steps_of(after)
+    counts = {
+        "added": len(new.keys() - old.keys()),
+        "removed": len(old.keys() - new.keys()),
+        "changed": sum(new[id] != old[id] for id in new.keys() & old.keys()),
+    }
+    parts = [f"{count} step{'' if count == 1 else 's'} {what}" for what, count in counts.items() if count]
+    text = ", ".join(parts) or "its steps are the same"
+    return f"changes what is marked; {text}" if describe_classification_changes(before, after) else text
+
+
+def _steps_of(workflow: Mapping[str, Any]) -> dict[str, Any]:
+    """By id. What waits has not been checked yet, and may be anything."""
+    steps = workflow.get("nodes")
+    if not isinstance(steps, list):
+        return {}
+    return {str(step.get("id")): step for step in steps if isinstance(step, dict)}
+
+
+def _lacks_previous_value(decision: ChangeRequest) -> bool:
+    """What it was to replace is not known any more; of a workflow that went ahead as urgent it is."""
+    return decision.has_ended or (decision.was_done and decision.raw.get("before") is None)
+
+
+def _request_body(decision: ChangeRequest) -> Mapping[str, Any]:
+    body = decision.raw.get("request", {}).get("body")
+    return body if isinstance(body, dict) else {}
+
+
+def change_request_diff(decision: ChangeRequest) -> Iterable[str]:
+    """Lines of a unified diff from what is there to what would be; else the body as it was sent. Nothing in them is
+    invisible, or moves the cursor."""
+    return map(escape_invisible, _difference(decision))
+
+
+def _difference(decision: ChangeRequest) -> Iterable[str]:
+    request, before = decision.raw.get("request", {}), decision.raw.get("before")
+    after, field = request.get("body"), _REPLACEMENT_FIELDS.get(decision.operation)
+    if _lacks_previous_value(decision):
+        return _lines(after.get(field, after) if isinstance(after, dict) else after)
+    if move := decision.raw.get("move"):
+        header_lines = [f"{name}: {json_text(value)}" for name, value in _request_body(decision).items()]
+        header_lines += [
+            _move_text(move),
+            *[f"! {line}" for line in describe_classification_changes(move["before"], move["after"])],
+        ]
+        return [*header_lines, *_diff_lines(decision.thing, decision.id, move["before"], move["after"])]
+    if field is not None and isinstance(after, dict) and field in after:
+        others = {
+            name: value
+            for name, value in after.items()
+            if name not in (field, "check_callers", *_SIGNATURE_FIELDS) and value
+        }
+        header_lines = [f"{name}: {json_text(value)}" for name, value in others.items()]
+        if field == "workflow":
+            header_lines += [f"! {line}" for line in describe_classification_changes(before, after[field])]
+        return [*header_lines, *_diff_lines(decision.thing, decision.id, before, after[field])]
+    if before is None or request.get("method") not in ("PUT", "DELETE"):
+        return _lines(after)
+    if isinstance(after, dict) and isinstance(before, dict):
+        before, after = _align_fields(before, after)
+    return _diff_lines(request["path"], decision.id, before, after)
+
+
+def _align_fields(
+    before: Mapping[str, Any], after: Mapping[str, Any]
+) -> tuple[dict[str, Any], dict[str, Any]]:
+    """With their fields in one order."""
+    names = [name for name in {**before, **after} if name in before or name not in _PRECONDITION_FIELDS]
+    return dict(before), {name: after[name] for name in names if name in after}
+
+
+def _diff_lines(what: str, request: str, before: Any, after: Any) -> list[str]:
+    lines = list(unified_diff(_lines(before), _lines(after), what, request, lineterm=""))
+    return lines or ["it is the same as what is there"]
+
+
+def _lines(value: Any) -> list[str]:
+    """They end where a node sees their end, and nowhere else."""
+    if value is None or value in ("", {}):
+        return []
+    text = value if isinstance(value, str) else json_text(value, indent=2)
+    return re.split(r"\r\n|\r|\n", text.rstrip("\r\n"))
+
+
+def escape_invisible(text: str) -> str:
+    """What somebody is to agree to: characters that steer a terminal, turn text around or show nothing are spelled."""
+    return "".join(
+        ascii(each)[1:-1] if each != "\t" and unicodedata.category(each) in _INVISIBLE_CATEGORIES else each
+        for each in text
+    )
+
+
+_INVISIBLE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})

@@ -1,0 +1,452 @@
+"""What waits for your decision: calls that others have to agree to, and approvals. `show`, `agree`, `refuse` …
+
+A rule may ask that others agree to a call (docs/features/access.md). It waits as rq-17, and is done when they have. The
+question of an approval is called EXECUTION/STEP, in a loop EXECUTION/STEP@ITEM.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import Sequence
+from typing import Final
+
+import click
+from rich.text import Text
+
+from cli.approvals.change_request_output import (
+    approval_due_text,
+    change_request_diff,
+    change_text,
+    created_resource_text,
+    describe_change_request,
+    escape_invisible,
+    local_time_text,
+    required_approvers_text,
+)
+from cli.approvals.forms import ApprovalInput, find_approval, print_approval, submit_answer
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import (
+    Command,
+    CommandGroup,
+    DurationParam,
+    InputPairs,
+    json_option,
+    node_option,
+    parse_files,
+    parse_pairs,
+)
+from cli.common.read_options import why_option
+from cli.ui.output import (
+    age_text,
+    note,
+    one_line,
+    out_console,
+    print_execution,
+    print_json,
+    print_table,
+    report_result,
+)
+from cli.ui.wait_notices import waiting_for
+from thaiyyal.api.approvals.decisions import Approval, ChangeRequest, parse_approval_id
+from thaiyyal.api.approvals.details import ApprovalDetails, parse_approval_step_id
+from thaiyyal.client import ApiError, Client, Execution
+from thaiyyal.files import File
+
+SECTION = "Look at executions"
+ORDER = 90
+
+_DETAILED_REQUESTS_MAX: Final = 20
+"""Calls of a list of which it is said what they change: each is a question of its own."""
+_COLOURS: Final = {"+": "green", "-": "red", "@": "cyan", "!": "bold yellow"}
+comment_option = click.option(
+    "--comment", default="", metavar="TEXT", help="Whoever sees the decision sees it, too."
+)
+id_argument = click.argument("id", metavar="ID")
+
+
+def _check_approval_id(context: click.Context, parameter: click.Parameter, id: str) -> str:
+    try:
+        parse_approval_step_id(id)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}; `thaiyyal-node decisions` lists them") from None
+    return id
+
+
+approval_argument = click.argument("id", metavar="ID", callback=_check_approval_id)
+
+
+def form_options(command: Command) -> Command:
+    """The fields of an answer."""
+    fields = click.option(
+        "--field",
+        "pairs",
+        multiple=True,
+        metavar="NAME=VALUE",
+        callback=parse_pairs,
+        help="A field of the form. JSON where it is JSON (3, true, [1]), else text. @FILE: an object of fields.",
+    )
+    files = click.option(
+        "--file",
+        "files",
+        multiple=True,
+        metavar="NAME=PATH",
+        callback=parse_files,
+        help="A field that is a file as it is: a picture, a PDF.",
+    )
+    return fields(files(command))
+
+
+@click.group(cls=CommandGroup, invoke_without_command=True)
+@click.option("--all", "everything", is_flag=True, help="Calls that were decided, too.")
+@why_option
+@node_option
+@json_option
+@click.pass_context
+def command(context: click.Context, everything: bool, addresses: list[str], as_json: bool) -> None:
+    if context.invoked_subcommand is not None:
+        return
+
+    async def request(client: Client) -> tuple[Sequence[ChangeRequest], Sequence[Approval]]:
+        calls, approvals = await client.decisions.list(all=everything)
+        if as_json:
+            return calls, approvals
+        first = [_with_details(client, each) for each in calls[:_DETAILED_REQUESTS_MAX]]
+        return [*await asyncio.gather(*first), *calls[_DETAILED_REQUESTS_MAX:]], approvals
+
+    calls, approvals = call_node(addresses, request)
+    if as_json:
+        found = [{"id": each.id, "question": each.question, **each.raw} for each in approvals]
+        print_json({"decisions": [dict(each.raw) for each in calls], "approvals": found})
+    elif calls or approvals:
+        _print_list(calls, approvals)
+    else:
+        note("nothing waits for your decision")
+
+
+async def _with_details(client: Client, decision: ChangeRequest) -> ChangeRequest:
+    """With what would be changed, unless it is gone by now."""
+    try:
+        return await client.decisions.get(decision.id)
+    except ApiError:
+        return decision
+
+
+def _print_list(calls: Sequence[ChangeRequest], approvals: Sequence[Approval]) -> None:
+    """What whoever asks may decide comes first."""
+    rows = [(not each.may_agree, each.id, _call_text(each), each.at, _state(each)) for each in calls]
+    rows += [(False, each.question, _approval_text(each), each.at, _awaited(each)) for each in approvals]
+    rows.sort(key=lambda row: row[0])
+    print_table(
+        ("ID", "ABOUT", "ASKED", "WAITS FOR"),
+        [(id, what, age_text(at), state) for _, id, what, at, state in rows],
+    )
+    if approvals and not any(each.may_agree for each in calls):
+        note(f"read it with: thaiyyal-node decisions show {shlex.quote(escape_invisible(rows[0][1]))}")
+    elif not rows[0][0]:
+        note(f"decide with: thaiyyal-node decisions agree {rows[0][1]}")
+    for each in calls:
+        if each.is_to_be_sent:
+            note(f"{each.id}: {one_line(_outcome_text(each))}")
+
+
+def _call_text(decision: ChangeRequest) -> str:
+    change = change_text(decision)
+    return escape_invisible(
+        f"{describe_change_request(decision)}: {change}" if change else describe_change_request(decision)
+    )
+
+
+def _approval_text(approval: Approval) -> str:
+    missing = f", {approval.missing} have to agree" if approval.missing > 1 else ""
+    what = approval.title or f'approval "{approval.step}"'
+    return escape_invisible(f"{approval.workflow_id or 'an execution'}: {what}{missing}")
+
+
+def _awaited(approval: Approval) -> str:
+    who = "your reply" if approval.may_reply else "you"
+    return f"{who}, until {local_time_text(approval.until)}" if approval.until else who
+
+
+def _state(decision: ChangeRequest) -> str:
+    if decision.is_to_be_sent:
+        return f"{decision.by.removeprefix('jwt:')} to send it again"
+    if decision.status != "waiting":
+        return f"– ({decision.status})"
+    who = "you" if decision.may_agree else " and ".join(decision.waits_for)
+    return f"{who} (done as urgent)" if decision.urgent else who
+
+
+@command.command("show")
+@id_argument
+@why_option
+@node_option
+@json_option
+def show_command(id: str, addresses: list[str], as_json: bool) -> None:
+    """Show a call with its difference to what there is, or the question of an approval."""
+    if parse_approval_id(id)[1]:
+        _show_approval(id, addresses, as_json=as_json)
+        return
+    decision = call_node(addresses, lambda client: client.decisions.get(id))
+    if as_json:
+        print_json(dict(decision.raw))
+    else:
+        _print_decision(decision)
+
+
+def _show_approval(id: str, addresses: list[str], *, as_json: bool) -> None:
+    """Where its step has asked nothing yet, the execution tells how far it is."""
+
+    async def both(client: Client) -> tuple[Execution, ApprovalDetails | None]:
+        return await client.get(parse_approval_id(id)[0], steps=True), await find_approval(client, id)
+
+    execution, question = call_node(addresses, both)
+    if as_json:
+        print_json({**execution.raw, "question": question and question.raw})
+    elif question is None:
+        print_execution(execution, steps=True)
+        note(f"{escape_invisible(id)} has asked nothing; `thaiyyal-node decisions` lists what waits for you")
+    else:
+        print_approval(question)
+
+
+def _print_decision(decision: ChangeRequest) -> None:
+    console = out_console()
+    console.print(
+        Text.assemble(
+            (decision.id, "bold"),
+            f"  {decision.status}  {escape_invisible(describe_change_request(decision))}",
+        )
+    )
+    console.print(f"asked     {age_text(decision.at)} by {one_line(decision.by)}")
+    request = decision.raw["request"]
+    console.print(f"call      {escape_invisible(request['method'])} {escape_invisible(request['path'])}")
+    for each in decision.raw["asked"]:
+        console.print(one_line(f"rule      {each['rule']}: {each['needed']} of {each['who']}"))
+    if decision.status == "waiting":
+        console.print(f"waits for {required_approvers_text(decision)}")
+    if decision.urgent:
+        console.print(f"urgent    {one_line(decision.urgent)}")
+    for each in decision.raw["agreed"]:
+        comment = f": {one_line(each['comment'])}" if each["comment"] else ""
+        console.print(f"agreed    {one_line(each['by'])}, {age_text(each['at'])}{comment}")
+    if decision.outcome:
+        console.print(f"outcome   {one_line(decision.outcome)}")
+    if made := created_resource_text(decision):
+        console.print(f"result    {one_line(made)}")
+    if decision.send_again and not decision.has_ended and not decision.was_done:
+        console.print(
+            f"not kept  {one_line(decision.by)} sends it again after the agreement; no secret is shown"
+        )
+    for line in change_request_diff(decision):
+        console.print(Text(line, style=_COLOURS.get(line[:1], "")))
+    if decision.may_agree:
+        note(f"decide with: thaiyyal-node decisions agree {decision.id}, or refuse")
+    elif decision.status == "waiting":
+        note(f"you cannot decide it: {one_line(decision.why_not or '')}")
+    elif decision.is_to_be_sent:
+        note(f"{decision.id}: {one_line(_outcome_text(decision))}")
+
+
+@command.command("agree")
+@id_argument
+@comment_option
+@form_options
+@change_request_options
+@node_option
+@json_option
+def agree_command(
+    id: str,
+    comment: str,
+    pairs: InputPairs | None,
+    files: dict[str, File],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Agree to a call, which is done with the last agreement, or approve a step."""
+    if parse_approval_id(id)[1]:
+        _answer(id, "approved", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
+        return
+    _check_no_form(pairs, files)
+    decision = call_node(addresses, lambda client: client.decisions.agree(id, comment=comment))
+    _print_outcome(decision, as_json=as_json)
+    _check_done(decision)
+
+
+@command.command("refuse")
+@id_argument
+@comment_option
+@form_options
+@change_request_options
+@node_option
+@json_option
+def refuse_command(
+    id: str,
+    comment: str,
+    pairs: InputPairs | None,
+    files: dict[str, File],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Refuse a call, which is not done then, or reject a step."""
+    if parse_approval_id(id)[1]:
+        _answer(id, "rejected", ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
+    else:
+        _check_no_form(pairs, files)
+        _print_outcome(
+            call_node(addresses, lambda client: client.decisions.refuse(id, comment=comment)), as_json=as_json
+        )
+
+
+def _check_no_form(pairs: InputPairs | None, files: dict[str, File]) -> None:
+    if pairs or files:
+        raise click.UsageError("--field and --file are for the form of an approval; a call takes --comment")
+
+
+@command.command("answer")
+@approval_argument
+@click.argument("choice")
+@comment_option
+@form_options
+@change_request_options
+@node_option
+@json_option
+def answer_command(
+    id: str,
+    choice: str,
+    comment: str,
+    pairs: InputPairs | None,
+    files: dict[str, File],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Answer the question of an approval: with one of its choices, or approved or rejected, and its form."""
+    _answer(id, choice, ApprovalInput(pairs, files, comment), addresses, as_json=as_json)
+
+
+@command.command("hand-on")
+@approval_argument
+@click.argument("to", metavar="WHOM")
+@comment_option
+@change_request_options
+@node_option
+@json_option
+def hand_on_command(id: str, to: str, comment: str, addresses: list[str], as_json: bool) -> None:
+    """Let somebody else answer a question: a login such as ann, or a group such as group:finance."""
+    question = call_node(addresses, lambda client: client.decisions.hand_on(id, to, text=comment))
+    report_result(f"{id}: handed on to {to}", question.raw, as_json=as_json)
+
+
+@command.command("ask-back")
+@approval_argument
+@click.argument("text")
+@change_request_options
+@node_option
+@json_option
+def ask_back_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
+    """Ask whoever has started the execution; `show` has their reply."""
+    question = call_node(addresses, lambda client: client.decisions.ask_back(id, text))
+    report_result(f"{id}: asked back, and waits on", question.raw, as_json=as_json)
+
+
+@command.command("reply")
+@approval_argument
+@click.argument("text")
+@change_request_options
+@node_option
+@json_option
+def reply_command(id: str, text: str, addresses: list[str], as_json: bool) -> None:
+    """Reply to what you were asked back."""
+    question = call_node(addresses, lambda client: client.decisions.reply(id, text))
+    report_result(f"{id}: replied", question.raw, as_json=as_json)
+
+
+@command.command("withdraw")
+@id_argument
+@comment_option
+@node_option
+@json_option
+def withdraw_command(id: str, comment: str, addresses: list[str], as_json: bool) -> None:
+    """Take back a call of your own."""
+    _print_outcome(
+        call_node(addresses, lambda client: client.decisions.withdraw(id, comment=comment)), as_json=as_json
+    )
+
+
+@command.command("urgent")
+@id_argument
+@click.option("--why", "reason", required=True, help="What cannot wait; all admins see it.")
+@node_option
+@json_option
+def urgent_command(id: str, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Do a call of your own before the others have agreed, where its rule permits that. They have to within a day."""
+    decision = call_node(addresses, lambda client: client.decisions.urgent(id, reason=reason))
+    _print_outcome(decision, as_json=as_json)
+    _check_done(decision)
+
+
+@command.command("wait")
+@id_argument
+@click.option("--timeout", "timeout_s", type=DurationParam(), help="Wait no longer than this: 90s, 5m, 2h.")
+@node_option
+@json_option
+def wait_command(id: str, timeout_s: float | None, addresses: list[str], as_json: bool) -> None:
+    """Wait until a call is done, or will not be: then the exit status is 1.
+
+    One that the cluster has not kept, such as a secret, is waited for until it may be sent again.
+    """
+    execution_id, signal = parse_approval_id(id)
+    if signal:
+        raise click.UsageError(
+            f"an approval is part of its execution; follow that: thaiyyal-node watch {execution_id}"
+        )
+
+    async def wait(client: Client) -> ChangeRequest:
+        needed = "; ".join((await client.decisions.get(id)).waits_for)
+        with waiting_for(
+            f"approval of change request {id}: {needed}" if needed else f"change request {id} to run"
+        ):
+            return await client.decisions.wait(id, timeout_s=timeout_s)
+
+    found = call_node(addresses, wait)
+    _print_outcome(found, as_json=as_json)
+    _check_done(found)
+    if not found.is_settled:
+        raise exits.Stop(f"{id} still waits", exits.WAITS)
+
+
+def _print_outcome(decision: ChangeRequest, *, as_json: bool) -> None:
+    """What has become of a call."""
+    if as_json:
+        print_json(dict(decision.raw))
+    else:
+        note(f"{decision.id}: {one_line(_outcome_text(decision))}")
+
+
+def _outcome_text(decision: ChangeRequest) -> str:
+    if decision.is_to_be_sent:
+        agreed = "may go ahead" if decision.waits_for else "agreed"
+        return f"{agreed}, and not done yet: {decision.by} has to run the same command again, within a day"
+    if decision.status == "waiting" and not decision.urgent:
+        rules = [each["rule"] for each in decision.raw["asked"]]
+        several = f" (rules {', '.join(rules)})" if len(rules) > 1 else ""
+        return f"waits for {required_approvers_text(decision)}{several}"
+    text = approval_due_text(decision) if decision.status == "waiting" else decision.end_text
+    made = created_resource_text(decision)
+    return f"{text}: {made}" if made and decision.status == "done" else f"{text}; {made}" if made else text
+
+
+def _check_done(decision: ChangeRequest) -> None:
+    """Ends the command when the call was not done, and will not be."""
+    if decision.has_ended and decision.status != "done":
+        if decision.was_done:
+            text = f"{decision.id} was done as urgent, and refused afterwards: nothing is undone by that"
+            raise exits.Stop(text, exits.NOT_OK)
+        raise exits.Stop(f"{decision.id} was not done", exits.NOT_OK)
+
+
+def _answer(id: str, choice: str, given: ApprovalInput, addresses: list[str], *, as_json: bool) -> None:
+    execution, outcome = call_node(addresses, lambda client: submit_answer(client, id, choice, given))
+    report_result(f"{id}: {outcome}", execution.raw, as_json=as_json)

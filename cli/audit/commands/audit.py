@@ -1,0 +1,165 @@
+"""Who did what, from where, when, and what became of it: `list`, `prove`, `verify`, `stream`.
+
+Each call that changes something leaves a record, and each that was denied. Records are chained: whoever changes or
+removes one breaks the chain, and `verify` names the place.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.audit.segments import prove_command, seal_command, status_command
+from cli.audit.streams import stream_command
+from cli.audit.time_options import datetime_from_ms, since_option, until_option
+from cli.audit.verification import verify_command, verify_export_file
+from cli.common import exits
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import note, print_json, print_table
+from cli.ui.wait_notices import explained_waits
+from thaiyyal.api.audit.log import Record
+from thaiyyal.client import ApiError, Client
+
+SECTION = "Look after security"
+ORDER = 10
+
+_PROGRESS_INTERVAL_S: Final = 5.0
+
+command = CommandGroup()
+
+
+@command.command("list")
+@click.option("--who", metavar="TEXT", help="Only callers with this in their name.")
+@click.option("--action", metavar="NAME", help="Only this operation of the API, as startExecution.")
+@click.option("--target", metavar="ID", help="Only what was done to this.")
+@click.option("--tenant", metavar="NAME", help="Only those of this tenant.")
+@click.option("--refused", is_flag=True, help="Only what was denied or refused.")
+@since_option
+@until_option
+@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@click.option("--cursor", help="Continue a list; the page before printed it.")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool, **wanted: Any) -> None:
+    """List records, newest first."""
+    records, more = call_node(addresses, lambda client: _search(client, **wanted))
+    if as_json:
+        print_json({"records": list(records), "cursor": more})
+        return
+    if records:
+        print_table(
+            ("NUMBER", "TIME (UTC)", "WHO", "FROM", "ACTION", "TARGET", "OUTCOME"),
+            [
+                (
+                    record["number"],
+                    f"{datetime_from_ms(record['at']):%F %T}",
+                    record["who"],
+                    record.get("from", ""),
+                    record["action"],
+                    record.get("target", ""),
+                    record.get("outcome", "done") + (f" ×{record['count']}" if "count" in record else ""),
+                )
+                for record in records
+            ],
+            drops=("FROM", "NUMBER"),
+        )
+    else:
+        note("no records")
+    if more:
+        note(f"more: {repeat_command_with('--cursor', str(more))}")
+
+
+async def _search(
+    client: Client, *, limit: int, cursor: str | None, **wanted: Any
+) -> tuple[list[Record], str | None]:
+    """A node answers after a second or two with what it has: this asks on until the page is full."""
+    records: list[Record] = []
+    reported_at = time.monotonic()
+    while True:
+        try:
+            found, cursor = await client.audit.list(limit=limit - len(records), cursor=cursor, **wanted)
+        except ApiError as error:
+            if not records:
+                raise
+            note(f"older records were not searched: {error.detail or error.title}")
+            return records, cursor
+        records += found
+        if cursor is None or len(records) >= limit:
+            return records, cursor
+        if time.monotonic() > reported_at + _PROGRESS_INTERVAL_S:
+            reported_at = time.monotonic()
+            note(f"{len(records)} found, searching before record {cursor}; --since ends a search sooner")
+
+
+@command.command("export")
+@click.argument("file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+@click.option("--execution", metavar="ID", help="The history of this execution, not the audit log.")
+@click.option(
+    "--tenant", metavar="NAME", help="As this tenant may see it: of others' records the hashes only."
+)
+@since_option
+@until_option
+@click.option("--force", is_flag=True, help="Replace FILE when it is there already.")
+@node_option
+def export_command(
+    file: Path, execution: str | None, force: bool, addresses: list[str], **wanted: Any
+) -> None:
+    """Write signed records to FILE, one JSON object a line, oldest first; `-` is standard output.
+
+    FILE appears only when it is whole. `audit verify` checks it, on any machine.
+    """
+    from node.features.audit.log.verification.export_verifier import ChainBroken
+
+    if execution is not None and any(value is not None for value in wanted.values()):
+        raise click.UsageError("--execution goes without --tenant, --since and --until")
+    if str(file) == "-":
+        asyncio.run(_export(addresses, execution, wanted, sys.stdout.fileno()))
+        return
+    if file.exists() and not force:
+        text = f"{file} is there already; choose another name, or replace it with --force"
+        raise exits.Stop(text, exits.USAGE)
+    part = file.with_name(file.name + ".part")
+    try:
+        out = os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        try:
+            asyncio.run(_export(addresses, execution, wanted, out))
+            os.fsync(out)
+        finally:
+            os.close(out)
+        found = verify_export_file(part, None)
+        os.replace(part, file)
+    except OSError as error:
+        raise exits.Stop(f"{error.filename or part}: {error.strerror or error}", exits.NOT_OK) from None
+    except ChainBroken as error:
+        raise exits.Stop(
+            f"the node sent no whole export ({error.message}); try again", exits.NOT_OK
+        ) from None
+    finally:
+        with suppress(OSError):
+            part.unlink(missing_ok=True)
+    click.echo(f"{file}: {max(found.last - found.first + 1, 0)} records")
+    note(f"check it with: thaiyyal-node audit verify {shlex.quote(str(file))} --ca CA.CRT")
+
+
+async def _export(addresses: list[str], execution: str | None, filters: dict[str, Any], out: int) -> None:
+    async with Client(addresses) as client, explained_waits(client):
+        log = client.audit
+        pieces = log.export(**filters) if execution is None else log.export_history(execution)
+        async for piece in pieces:
+            view = memoryview(piece)
+            while view:
+                view = view[os.write(out, view) :]
+
+
+for each in (verify_command, status_command, seal_command, prove_command, stream_command):
+    command.add_command(each)

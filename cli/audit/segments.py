@@ -1,0 +1,92 @@
+"""`audit status`, `audit seal`, `audit prove`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from cli.audit.time_options import datetime_from_ms
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.doctor.audit_checks import disk_text, ranges_text, span_text
+from cli.ui.output import note, print_json
+
+
+@click.command("status")
+@node_option
+@json_option
+def status_command(addresses: list[str], as_json: bool) -> None:
+    """Show how far the log reaches: its segments, the disk, the archive, the last outside time, what is gone."""
+    status = call_node(addresses, lambda client: client.audit.status())
+    if as_json:
+        print_json(status)
+        return
+    for name, text in _lines(status):
+        click.echo(f"{name:<14}{text}")
+
+
+def _lines(status: Mapping[str, Any]) -> list[tuple[str, str]]:
+    count, disk, archive, stamps = status["segments"], status["disk"], status["archive"], status["stamps"]
+    finalized = f"{status['sealed']} of them in {count} {'segment' if count == 1 else 'segments'}"
+    lines = [("records", f"{status['records']}, {finalized if count else 'none of them in a segment yet'}")]
+    if status["gone"]:
+        lines.append(("gone", f"records {ranges_text(status['gone'])}"))
+    if disk is not None:
+        text = f"{disk_text(disk['bytes'])} of {disk_text(disk['bytes_max'])}"
+        if disk["reaches_s"] is not None:
+            text += f", room for {span_text(disk['reaches_s'])} at the last day's rate"
+        lines.append(("disk", text + _failure_suffix(disk)))
+        lines.append(("archive", _archive_text(archive) if archive else "none (start --audit-archive)"))
+    timestamp_text = "none yet" if stamps else "none" + " (start --audit-tsa)" * (disk is not None)
+    if status["outside_time"] is not None:
+        timestamp_text = (
+            f"{datetime_from_ms(status['outside_time']):%F %T} UTC, "
+            f"for records up to {status['outside_record']}"
+        )
+    lines.append(
+        (
+            "outside time",
+            timestamp_text + (f", from {stamps['address']}{_failure_suffix(stamps)}" if stamps else ""),
+        )
+    )
+    return lines
+
+
+def _archive_text(archive: Mapping[str, Any]) -> str:
+    behind = f"lacks {archive['behind']} sealed records" if archive["behind"] else "has every segment"
+    return f"{archive['address']} {behind}{_failure_suffix(archive)}"
+
+
+def _failure_suffix(part: Mapping[str, Any]) -> str:
+    return f"; fails: {part['problem']}" if part["problem"] else ""
+
+
+@click.command("seal")
+@change_request_options
+@node_option
+@json_option
+def seal_command(addresses: list[str], as_json: bool) -> None:
+    """End the open segment before its hour does, so that it is time-stamped and archived."""
+    segment = call_node(addresses, lambda client: client.audit.seal())
+    if as_json:
+        print_json(segment)
+    else:
+        click.echo(f"segment {segment['number']} has records {segment['first']} to {segment['last']}")
+
+
+@click.command("prove")
+@click.argument("number", type=click.IntRange(1, 2**63 - 1))
+@node_option
+def prove_command(number: int, addresses: list[str]) -> None:
+    """Print the proof that record NUMBER is in the log; it shows no other record.
+
+    `audit verify` checks it, and so does the `verify.py` of an archive.
+    """
+    proof = call_node(addresses, lambda client: client.audit.prove(number))
+    click.echo(json.dumps(proof, separators=(",", ":")))  # ASCII: it is the same in any shell's encoding
+    if not proof["segment"]["number"]:
+        note("its segment is still open, so the proof has no outside time; `audit seal` ends the segment")

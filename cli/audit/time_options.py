@@ -1,0 +1,38 @@
+"""Times in the commands that read the audit log."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime
+
+import click
+
+from cli.common.options import duration_s
+from node.language.datetimes import parse_iso_datetime
+
+
+def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
+    """`2h` (so long ago), `2026-12-17`, `2026-12-17T08:00:00+01:00` as Unix time; UTC where no zone is given."""
+    if value is None:
+        return None
+    if re.fullmatch("[12][0-9]{7}", value) is None:  # 20261217 is a day, not so many seconds
+        with suppress(ValueError):
+            return datetime.now(UTC).timestamp() - duration_s(value)
+    try:
+        found = parse_iso_datetime(value)
+    except ValueError:
+        text = f"{value!r} is no time; give a date (2026-12-17), a date with a time, or how long ago: 90s, 5m, 2h, 1d"
+        raise click.BadParameter(text, context, parameter) from None
+    return (found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp()
+
+
+since_option = click.option(
+    "--since", metavar="TIME", callback=_parse_time, help="Not earlier: 2h (ago), 2026-12-17."
+)
+until_option = click.option("--until", metavar="TIME", callback=_parse_time, help="Only what is earlier.")
+
+
+def datetime_from_ms(at: int) -> datetime:
+    """Of a record or a seal."""
+    return datetime.fromtimestamp(at / 1000, UTC)

@@ -1,0 +1,118 @@
+"""Copy the whole cluster to FILE while it runs: executions, history, workflows, named HTTP clients.
+
+FILE appears only when the copy is whole and its checksum was verified; until then it is FILE.part. FILE has the
+hashes of API tokens, but no node keys, members or join tokens. The keys of personal data go to FILE.keys.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+from rich.progress import (
+    DownloadColumn,
+    Progress,
+    SpinnerColumn,
+    TextColumn,
+    TimeElapsedColumn,
+    TransferSpeedColumn,
+)
+
+from cli.backup.output import print_summary, run_or_exit
+from cli.common import exits
+from cli.common.options import json_option, node_option
+from cli.ui.output import live_console, note
+from cli.ui.wait_notices import explained_waits
+from thaiyyal.client import Client
+
+SECTION = "Keep copies"
+ORDER = 10
+
+
+@click.command()
+@click.argument("file", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+@click.option("--force", is_flag=True, help="Replace FILE and FILE.keys when they are there already.")
+@click.option(
+    "--with-audit", is_flag=True, help="With the segments of the audit log; else it only names them."
+)
+@click.option("--with-logs", is_flag=True, help="Include the step logs, which can take up to 1 GiB.")
+@node_option
+@json_option
+def command(
+    file: Path, force: bool, with_audit: bool, with_logs: bool, addresses: list[str], as_json: bool
+) -> None:
+    from node.features.backup.format import verify_backup, verify_keys
+    from node.features.backup.keys import key_file_path
+
+    keys = key_file_path(file)
+    for each in (file, keys):
+        if each.exists() and not force:
+            raise exits.Stop(
+                f"{each} is there already; choose another name, or replace it with --force", exits.USAGE
+            )
+    part, keys_part = (each.with_name(each.name + ".part") for each in (file, keys))
+    keys_summary = None
+    try:
+        asyncio.run(_download(addresses, part, keys_part, with_audit=with_audit, with_logs=with_logs))
+        summary = run_or_exit(lambda: verify_backup(part))
+        if summary.header.lineage:
+            keys_summary = run_or_exit(lambda: verify_keys(keys_part))
+            os.replace(keys_part, keys)  # first: newer keys open an older FILE, but not the other way round
+            _sync_directory(file.parent)
+        os.replace(part, file)
+        _sync_directory(file.parent)
+    except OSError as error:
+        raise exits.Stop(f"{error.filename or part}: {error.strerror or error}", exits.NOT_OK) from None
+    finally:
+        for each in (part, keys_part):
+            with suppress(OSError):
+                each.unlink(missing_ok=True)
+    print_summary(file, summary, as_json, keys=(keys, keys_summary) if keys_summary else None)
+    if as_json:
+        return
+    if keys_summary:
+        note(
+            "delete key files after 30 days: the newest opens older backups too, but for whoever was erased since"
+        )
+    note(f"make a cluster of it with: thaiyyal-node restore {shlex.quote(str(file))} --data-dir DIR")
+
+
+async def _download(
+    addresses: list[str], part: Path, keys_part: Path, *, with_audit: bool, with_logs: bool
+) -> None:
+    """Everything into the files, synced."""
+    console = live_console(stderr=True)
+    progress = Progress(
+        SpinnerColumn(), TextColumn("backup"), DownloadColumn(), TransferSpeedColumn(), TimeElapsedColumn(),
+        console=console, transient=True, disable=not console.is_terminal,
+    )  # fmt: skip
+    async with Client(addresses) as client, explained_waits(client):
+        with _create_private(part) as out, _create_private(keys_part) as keys_out, progress:
+            bar = progress.add_task("backup", total=None)
+            async for piece in client.cluster.backup(
+                keys=keys_out.write, with_audit=with_audit, with_logs=with_logs
+            ):
+                out.write(piece)
+                progress.advance(bar, len(piece))
+            for each in (out, keys_out):
+                each.flush()
+                await asyncio.to_thread(os.fsync, each.fileno())
+
+
+def _create_private(path: Path) -> BinaryIO:
+    """A new file that only this user can read, in the place of that of an earlier try."""
+    path.unlink(missing_ok=True)
+    return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb")
+
+
+def _sync_directory(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

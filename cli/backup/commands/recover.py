@@ -1,0 +1,61 @@
+"""After most voters are lost for good: make a cluster of one from the directory of one that is left.
+
+What the lost voters acknowledged without this one is gone. Run it on the voter with the newest data; it first
+shows what it knows, and changes nothing before you agree.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+from typing import Final
+
+import click
+
+from cli.backup.output import run_or_exit
+from cli.common import exits
+from cli.common.options import yes_option
+from cli.ui.output import note
+
+SECTION = "Keep copies"
+ORDER = 30
+
+# What is to be typed before the log of a cluster is given up.
+_CONFIRMATION_WORD: Final = "recover"
+
+
+@click.command()
+@click.option("--single", is_flag=True, required=True, help="This node alone becomes the cluster.")
+@click.option(
+    "--data-dir", required=True, type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Of a voter that is stopped.",
+)  # fmt: skip
+@click.option(
+    "--keep-tokens",
+    is_flag=True,
+    help="Keep API tokens and temporary grants active, instead of suspending them.",
+)
+@yes_option
+def command(single: bool, data_dir: Path, keep_tokens: bool, yes: bool) -> None:
+    from node.features.backup.recovery import inspect_voter, recover_single
+
+    report = run_or_exit(lambda: inspect_voter(data_dir, keep_tokens=keep_tokens))
+    click.echo(report.text())
+    if not yes:
+        note("")
+        note("Only when the other voters are gone for good: if one of them can be started, start it instead.")
+        if not os.isatty(0):
+            raise click.UsageError("Nobody is there to be asked: add --yes.")
+        if (
+            click.prompt(f"Type {_CONFIRMATION_WORD} to go on", err=True, default="", show_default=False)
+            != _CONFIRMATION_WORD
+        ):
+            raise exits.Stop("nothing was changed", exits.NOT_OK)
+    done = run_or_exit(lambda: recover_single(data_dir, keep_tokens=keep_tokens))
+    if done.identity_kept_at is not None:
+        note(f"the keys of the old cluster are kept in {done.identity_kept_at}")
+    note(
+        "done; nodes join it with new tokens once it runs; start it with: "
+        f"thaiyyal-node start --data-dir {shlex.quote(str(data_dir))}"
+    )

@@ -1,0 +1,145 @@
+"""Make a data directory of a new cluster from a backup. FILE is verified before anything is written.
+
+The command lists what it restored and what it did not. API tokens and temporary grants are suspended until an admin
+runs `access confirm`. Start the cluster with `start --data-dir DIR`, and join the other nodes with new join tokens.
+Personal data needs a key file. Use the newest one, so that erased data does not come back.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cli.backup.output import creation_time, print_summary, run_or_exit
+from cli.common.options import json_option
+from cli.ui.output import note
+
+if TYPE_CHECKING:
+    from node.features.backup.inventory import InventoryItem
+    from node.features.backup.restore import CheckedBackup
+
+SECTION = "Keep copies"
+ORDER = 20
+
+_HEADINGS: Final = {
+    "restored": "restored",
+    "suspended": "suspended until an admin confirms them",
+    "review": "restored and active, even if revoked or replaced after the backup",
+    "not_restored": "left out",
+}
+
+
+@click.command()
+@click.argument("file", metavar="FILE", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option(
+    "--data-dir", type=click.Path(file_okay=False, path_type=Path),
+    help="Empty, or not there yet.",
+)  # fmt: skip
+@click.option(
+    "--keys", metavar="KEYS", type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="The key file of this backup or of a later one.  [default: FILE.keys, if it is there]",
+)  # fmt: skip
+@click.option(
+    "--keep-tokens", is_flag=True,
+    help="Keep API tokens and temporary grants active, including those that were revoked after the backup.",
+)  # fmt: skip
+@click.option("--check", is_flag=True, help="Only read FILE and verify it; nothing is written.")
+@json_option
+def command(
+    file: Path, data_dir: Path | None, keys: Path | None, keep_tokens: bool, check: bool, as_json: bool
+) -> None:
+    from node.features.backup.inventory import inventory
+    from node.features.backup.keys import key_file_path
+    from node.features.backup.restore import check_backup, restore_backup
+
+    if keys is None and key_file_path(file).exists():
+        keys = key_file_path(file)
+    if check:
+        found = run_or_exit(lambda: check_backup(file, keys))
+    elif data_dir is None:
+        raise click.UsageError(
+            "give the new directory with --data-dir DIR, or --check to verify the file only"
+        )
+    else:
+        found = run_or_exit(lambda: restore_backup(file, data_dir, keys, keep_tokens=keep_tokens))
+    items = inventory(found, keep_tokens=keep_tokens)
+    contents = [asdict(item) for item in items]
+    if found.header.lineage:
+        _print_classified_summary(file, keys, found, contents, as_json)
+    else:
+        print_summary(file, found, as_json, contents=contents)
+    if as_json:
+        return
+    _print_inventory(items, is_preview=check)
+    if not check:
+        note(f"restored; start it with: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))}")
+        if any(item.status == "suspended" for item in items):
+            note(
+                "then, as the user that runs the node, review `thaiyyal-node access list` and `access grants`, "
+                "and run: thaiyyal-node access confirm ID..."
+            )
+
+
+def _print_inventory(items: list[InventoryItem], *, is_preview: bool) -> None:
+    for status, heading in _HEADINGS.items():
+        shown = [item for item in items if item.status == status and item.count != 0]
+        if shown:
+            click.echo(f"would be {heading}:" if is_preview else f"{heading}:")
+        for item in shown:
+            count = "" if item.count is None else f": {item.count}"
+            click.echo(f"  {item.label}{count}" + (f" ({item.note})" if item.note else ""))
+
+
+def _print_classified_summary(
+    file: Path, keys: Path | None, found: CheckedBackup, contents: list[dict[str, Any]], as_json: bool
+) -> None:
+    opened = found.opened
+    print_summary(
+        file,
+        found,
+        as_json,
+        keys=(keys, found.keys) if keys else None,
+        marked=asdict(opened),
+        contents=contents,
+    )
+    if not as_json:
+        click.echo(
+            f"marked executions and kept values: {opened.whole} open, {opened.erased} erased or past their time "
+            f"since, {opened.without_key} without a key"
+        )
+    for text in _warnings(file, keys, found):
+        note(f"warning: {text}")
+
+
+def _warnings(file: Path, keys: Path | None, found: CheckedBackup) -> Iterator[str]:
+    from node.features.backup.keys import find_newer_key_file
+
+    opened = found.opened
+    newer = find_newer_key_file((found.keys or found).header, [file.parent, (keys or file).parent])
+    if found.keys is None:
+        yield (
+            "without a key file all marked values stay closed, and keys cannot be added afterwards; to open them, "
+            "restore with --keys and the newest key file"
+        )
+    else:
+        if creation_time(found.keys) < creation_time(found):
+            yield "the key file is older than the backup: what was marked between them stays closed"
+        yield (
+            f"whoever was erased after {creation_time(found.keys):%F %T} "
+            "UTC comes back with these keys: erase them again"
+        )
+    if newer is not None:
+        yield f"there is a newer key file; restore with: --keys {shlex.quote(str(newer))}"
+    if opened.live_closed:
+        yield f"live executions that lack their keys end as erased: {opened.live_closed}"
+    yield (
+        f"holds and unfinished erasures from after {creation_time(found):%F %T} "
+        "UTC are not in the backup: make them again"
+    )
+    if opened.barred:
+        yield f"executions and kept values whose erasure waited for such a hold stay masked: {opened.barred}"

@@ -1,0 +1,89 @@
+"""Copies of a whole cluster: what a command says of one, and of one that cannot be used."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from cli.common import exits
+from cli.ui.output import note, print_json, size_text
+
+T = TypeVar("T")
+
+
+def run_or_exit(work: Callable[[], T]) -> T:
+    """What copies and directories are refused for is one line, not a traceback."""
+    from node.errors import ThaiyyalError
+    from raft.errors import RaftError
+
+    try:
+        return work()
+    except (ThaiyyalError, RaftError) as error:
+        raise exits.Stop(str(error), exits.CANNOT_START) from None
+    except OSError as error:
+        raise exits.Stop(f"{error.filename or ''}: {error.strerror or error}", exits.CANNOT_START) from None
+
+
+def creation_time(summary: Any) -> datetime:
+    """When a copy or a key file was made."""
+    return datetime.fromtimestamp(summary.header.created_at, UTC)
+
+
+def print_summary(
+    file: Path,
+    summary: Any,
+    as_json: bool,
+    *,
+    keys: tuple[Path, Any] | None = None,
+    marked: dict[str, int] | None = None,
+    contents: list[dict[str, Any]] | None = None,
+) -> None:
+    """Describe a verified backup and its key file. `marked` and `contents` are added to the JSON output."""
+    if as_json:
+        print_json(
+            {
+                **_summary_json(file, summary),
+                "executions_live": summary.executions_live,
+                "executions_ended": summary.executions_ended,
+                "workflows": summary.workflows,
+                "audit_records_left_out": summary.header.audit_left_out,
+                "has_step_logs": summary.header.has_step_logs,
+                **({"keys": _summary_json(*keys)} if keys else {}),
+                **({"marked": marked} if marked else {}),
+                **({"contents": contents} if contents else {}),
+            }
+        )
+        return
+    click.echo(
+        f"{_summary_line(file, summary)}: {summary.executions_live} live "
+        f"and {summary.executions_ended} ended executions, "
+        f"{summary.workflows} workflows; sound"
+    )
+    if keys:
+        click.echo(f"{_summary_line(*keys)}: the keys of marked data; sound")
+    if left_out := summary.header.audit_left_out:
+        note(
+            f"warning: {left_out} records of the audit log are in segments that no archive had, and not in this file; "
+            "`backup --with-audit` has them"
+        )
+
+
+def _summary_line(file: Path, summary: Any) -> str:
+    return (
+        f"{file}: {size_text(summary.size)}, of {creation_time(summary):%F %T} "
+        f"UTC at entry {summary.header.applied_index}"
+    )
+
+
+def _summary_json(file: Path, summary: Any) -> dict[str, Any]:
+    return {
+        "file": str(file),
+        "size": summary.size,
+        "sha256": summary.digest,
+        "created_at": creation_time(summary).isoformat(timespec="seconds"),
+        "applied_index": summary.header.applied_index,
+    }

@@ -1,0 +1,154 @@
+"""Certificates and keys between nodes: who has which, and to replace them."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final, Literal
+
+import click
+
+from cli.cluster.member_output import short_ids, state_text
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import note, print_json, print_table
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.client import Client
+
+SECTION = "Operate a cluster"
+ORDER = 180
+
+_poll_s: Final = 0.2
+
+
+command = CommandGroup()
+
+
+@command.command("request")
+@click.option(
+    "--data-dir", type=click.Path(file_okay=False, path_type=Path), default=Path("thaiyyal-data"),
+    show_default=True, help="Of the node that will have the certificate; made if need be.",
+)  # fmt: skip
+@click.option("--role", type=click.Choice(["voter", "worker", "witness"]), default="voter", show_default=True)
+@click.option(
+    "--out", type=click.Path(file_okay=False, exists=True, path_type=Path), default=Path("."),
+    show_default=True, help="Where node.key and node.csr are written.",
+)  # fmt: skip
+def request_command(data_dir: Path, role: Literal["voter", "worker", "witness"], out: Path) -> None:
+    """For a PKI of your own: make a key, and a request for its certificate that names the node and its role.
+
+    The PKI has to keep both names (subject alternative names, URI) and allow server and client authentication. A
+    witness has the certificate of a voter.
+    """
+    from node.identity.external_pki import write_request
+    from node.process.bootstrap import node_name
+
+    data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    try:
+        key, request = write_request(out, node_name(data_dir), "voter" if role == "witness" else role)
+    except OSError as error:
+        raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
+    click.echo(f"{request}")
+    note(
+        f"have it signed, then: thaiyyal-node start --data-dir {shlex.quote(str(data_dir))} --role {role} "
+        f"--tls-cert node.crt --tls-key {shlex.quote(str(key))} --tls-ca ca.crt"
+        + (" --region REGION --join HOST:PORT --token TOKEN" if role == "witness" else "")
+    )
+
+
+@command.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """Show when each node's certificate ends (it is renewed long before), and what is being replaced."""
+
+    async def request(client: Client) -> tuple[Cluster, tuple[Member, ...]]:
+        return await client.cluster.view(), await client.cluster.members()
+
+    cluster, members = call_node(addresses, request)
+    if as_json:
+        ends = {member.id: member.certificate_expires_at for member in members}
+        print_json({"trust": cluster.trust, "certificates": ends})
+        return
+    short = short_ids([member.id for member in members])
+    print_table(
+        ("ID", "ADDRESS", "STATUS", "CERTIFICATE ENDS"),
+        [
+            (short[member.id], member.address, state_text(member), expiry_text(member.certificate_expires_at))
+            for member in members
+        ],
+    )
+    note(cluster.trust or "nothing is being replaced")
+
+
+def expiry_text(moment: str | None) -> str:
+    """A date, and how far it is."""
+    if moment is None:
+        return "not told yet"
+    at = datetime.fromisoformat(moment)
+    left = at - datetime.now(UTC)
+    far = f"{left.days} days" if left.days >= 2 else f"{max(left.total_seconds(), 0) / 60:.0f} min"
+    return f"{at:%Y-%m-%d %H:%M} UTC, in {far}"
+
+
+@command.command("rotate-ca")
+@click.option(
+    "--finish", is_flag=True,
+    help="Go on without nodes that are away: they have to join anew with an empty data directory.",
+)  # fmt: skip
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
+    help="Wait so long, in seconds, for the end; the replacement goes on after it.",
+)  # fmt: skip
+@change_request_options
+@node_option
+@json_option
+def rotate_ca_command(finish: bool, timeout_s: float, addresses: list[str], as_json: bool) -> None:
+    """Replace the cluster's CA while everything runs. Join tokens made before are good for nothing afterwards.
+
+    Both CAs are trusted until every node has a certificate of the new one.
+    """
+    _rotate("ca", finish, timeout_s, addresses, as_json)
+
+
+@command.command("rotate-gossip-keys")
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0), default=30.0, show_default=True,
+    help="Wait so long, in seconds, for the end; the replacement goes on after it.",
+)  # fmt: skip
+@change_request_options
+@node_option
+@json_option
+def rotate_gossip_command(timeout_s: float, addresses: list[str], as_json: bool) -> None:
+    """Replace the key that seals gossip between nodes. No node is cut off meanwhile."""
+    _rotate("gossip_keys", False, timeout_s, addresses, as_json)
+
+
+def _rotate(
+    what: Literal["ca", "gossip_keys"], finish: bool, timeout_s: float, addresses: list[str], as_json: bool
+) -> None:
+    async def request(client: Client) -> str:
+        reported, state = "", await client.cluster.replace_trust(what, finish=finish)
+        deadline = time.monotonic() + timeout_s
+        while state and time.monotonic() < deadline:
+            if state != reported:
+                note(state)
+            reported = state
+            await asyncio.sleep(_poll_s)
+            state = (await client.cluster.view()).trust
+        return state
+
+    state = call_node(addresses, request)
+    if as_json:
+        print_json({"trust": state})
+    elif not state:
+        note("the CA is replaced" if what == "ca" else "gossip's keys are replaced")
+    if state:
+        raise exits.Stop(
+            f"not done yet, and it goes on by itself (thaiyyal-node cert list): {state}", exits.NOT_OK
+        )

@@ -1,0 +1,123 @@
+"""Give a node no new tasks. What runs there ends or is handed over; leadership and vote move.
+
+NODE is an id, the beginning of one, or an address (`members` shows them).
+
+With --within the node will be taken away. What it has not begun goes back, and pure and read steps that will not end in
+time go to others at once, which uses up no retry. A write that runs is never stopped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Final
+
+import click
+
+from cli.cluster.member_output import vote_text
+from cli.cluster.removal_warnings import is_regional_voter
+from cli.common import exits
+from cli.common.addresses import is_loopback, parse_address
+from cli.common.approval_options import change_request_options_with, current_approval_settings
+from cli.common.node_calls import call_node
+from cli.common.options import DurationParam, json_option, node_option
+from cli.ui.output import note, one_line, print_json, range_text
+from thaiyyal.api.cluster import Member
+from thaiyyal.client import Client
+
+SECTION = "Operate a cluster"
+ORDER = 130
+
+# How often a command that waits looks again.
+_poll_s: Final = 0.5
+_within_s_max: Final = 86_400.0
+
+
+@click.command()
+@click.argument("name", metavar="NODE")
+@click.option("--off", is_flag=True, help="Take the drain back: the node gets tasks again.")
+@click.option(
+    "--within", "within_s", type=DurationParam(), help="The node will be gone after so long, such as 25s."
+)
+@change_request_options_with(
+    "Return when nothing runs there, and it neither leads nor votes; where others have to agree, wait for that first."
+)
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
+    help="With --wait, in seconds.",
+)  # fmt: skip
+@node_option
+@json_option
+def command(
+    name: str, off: bool, within_s: float | None, timeout_s: float, addresses: list[str], as_json: bool
+) -> None:
+    if within_s is not None and off:
+        raise click.UsageError("--within begins a drain, and --off takes one back: give one of them")
+    if within_s is not None and within_s > _within_s_max:
+        raise click.BadParameter("that is more than a day; drain without it", param_hint="--within")
+    wait = current_approval_settings().wait and not off
+
+    async def request(client: Client) -> Member:
+        member = await client.cluster.drain(name, on=not off, within_s=within_s)
+        if within_s is not None and member.gone_by is None:
+            note("--within has no effect until all nodes are upgraded: what runs there stays there")
+        return await _wait_drained(client, member, timeout_s) if wait else member
+
+    member = call_node(addresses, request)
+    if as_json:
+        print_json(dict(member.raw))
+    elif off:
+        note(f"{member.id} at {member.address} gets tasks again")
+    elif member.drained:
+        note(
+            f"{member.id} at {member.address} is drained; stop it, or let it go with{leave_command_hint(member)}"
+        )
+    elif member.gone_by is not None:
+        note(f"{member.id} at {member.address} drains until {member.gone_by}: {_running(member)}, and what "
+             "will not end by then goes to others, but for writes that have begun")  # fmt: skip
+    else:
+        note(f"{member.id} at {member.address} drains: {_running(member)}; take it back with: "
+             f"thaiyyal-node drain {member.id} --off")  # fmt: skip
+    if not as_json and not off and is_regional_voter(member):
+        note(one_line(member.detail))
+
+
+def _running(member: Member) -> str:
+    empty = member.expected_empty
+    expected = "" if empty is None else f" (expected to be empty {range_text(empty.earliest, empty.latest)})"
+    return f"{member.running} tasks run{expected}"
+
+
+def leave_command_hint(member: Member) -> str:
+    """The command, and where to give it: an API on loopback is another node's for every other host."""
+    api = member.api_address
+    is_elsewhere = is_loopback(parse_address(api)[0]) and not is_loopback(parse_address(member.address)[0])
+    option = "" if api == "127.0.0.1:7410" else f" --node {api}"
+    return f"{', on that host' if is_elsewhere else ''}: thaiyyal-node leave{option}"
+
+
+async def _wait_drained(client: Client, member: Member, timeout_s: float) -> Member:
+    deadline = time.monotonic() + timeout_s
+    reported, detail = None, ""
+    while not member.drained:
+        if not member.draining:
+            raise exits.Stop(f"somebody took the drain of {member.id} back", exits.NOT_OK)
+        state = member.running, vote_text(member), member.expected_empty is None
+        if state != reported:
+            note(f"{member.id}: {_running(member)}, {vote_text(member)}")
+            reported = state
+        if is_regional_voter(member) and member.detail != detail:
+            detail = member.detail
+            note(one_line(detail))
+        if time.monotonic() >= deadline:
+            raise exits.Stop(
+                f"{member.id} is not drained after {timeout_s:g} s: {member.running} tasks run, it is a "
+                f"{vote_text(member)}. {member.detail or 'The drain goes on.'}",
+                exits.NOT_OK,
+            )
+        await asyncio.sleep(_poll_s)
+        members = {found.id: found for found in await client.cluster.members()}
+        if member.id not in members:
+            raise exits.Stop(f"{member.id} is no member any more", exits.NOT_OK)
+        member = members[member.id]
+    return member

@@ -1,0 +1,51 @@
+"""Let the node at --node go for good: it drains, is no member any more, and ends.
+
+Its data directory is of no use afterwards; to come back it joins anew.
+"""
+
+from __future__ import annotations
+
+import click
+
+from cli.cluster.removal_warnings import is_regional_voter
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import confirm, json_option, node_option, yes_option
+from cli.ui.output import note, print_json
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.client import Client
+
+SECTION = "Operate a cluster"
+ORDER = 140
+
+
+@click.command()
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def command(yes: bool, addresses: list[str], as_json: bool) -> None:
+    if len(addresses) > 1:
+        raise click.UsageError("leave is about one node: name its API address with --node HOST:PORT")
+
+    async def request(client: Client) -> tuple[Cluster, tuple[Member, ...]]:
+        return await client.cluster.view(), await client.cluster.members()
+
+    cluster, members = call_node(addresses, request)
+    here = next((member for member in members if member.id == cluster.answered_by), None)
+    who = f"{cluster.answered_by}{f' at {here.address}' if here is not None else ''}"
+    if len(members) == 1:
+        raise exits.Stop(
+            f"{who} is the only member: nothing would be left of the cluster; stop the process instead",
+            exits.REFUSED,
+        )
+    confirm(f"Let {who} leave the cluster for good?", yes)
+    left = call_node(addresses, lambda client: client.cluster.leave())
+    if as_json:
+        print_json({"leaving": left})
+    else:
+        note(f"{left} leaves: it drains, then its process ends")
+        if is_regional_voter(here):
+            note("it keeps its vote until that can move without a region's loss becoming fatal: `thaiyyal-node status` "
+                 "says if a node has to be started for that")  # fmt: skip

@@ -1,0 +1,57 @@
+"""Show every node: its vote, status, load, and why it is not up.
+
+VOTE is leader or voter (they hold the log), learner (catches up), standby (may vote, is not needed) or worker.
+WALLS: it can run the Python steps of tenants that have rules about connections.
+RESERVED: what steps with `resources` have there, of what it offers them.
+REGION: only where a node was started with --region.
+"""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from cli.cluster.member_output import (
+    MEMBER_COLUMNS,
+    MEMBER_DROPS,
+    fault_tolerance_line,
+    limits_lines,
+    missing_sandbox_lines,
+    rows_with_capabilities,
+    with_regions,
+)
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import note, one_line, print_json, print_table
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.client import Client
+
+SECTION = "Operate a cluster"
+ORDER = 20
+
+
+@click.command()
+@node_option
+@json_option
+def command(addresses: list[str], as_json: bool) -> None:
+    async def request(client: Client) -> tuple[Cluster, tuple[Member, ...]]:
+        return await client.cluster.view(), await client.cluster.members()
+
+    cluster, members = call_node(addresses, request)
+    if as_json:
+        print_json([dict(member.raw) for member in members])
+        return
+    at = (
+        MEMBER_COLUMNS.index("QUEUES") if sys.stdout.isatty() else len(MEMBER_COLUMNS)
+    )  # scripts count fields
+    columns, rows = rows_with_capabilities(members, cluster.answered_by, at=at)
+    at = columns.index("VOTE") if sys.stdout.isatty() else len(columns)
+    print_table(*with_regions(members, columns, rows, at=at), drops=("WALLS", "RESERVED", *MEMBER_DROPS))
+    if cluster.leader_id is None:
+        note(f"nobody leads: this is what {cluster.answered_by or 'the node'} sees")
+    for line in missing_sandbox_lines(members):
+        note(one_line(line))
+    for line in limits_lines(members):
+        note(f"limits: {line}")
+    note(fault_tolerance_line(cluster))

@@ -1,0 +1,56 @@
+"""Forget a node for ever, for one that is dead and does not come back.
+
+A node that lives is drained first (`drain NODE --wait`), or leaves by itself (`leave`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+import click
+
+from cli.cluster.member_output import find_member, state_text, vote_text
+from cli.cluster.removal_warnings import is_regional_voter, region_tolerance_warning
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import confirm, json_option, node_option, yes_option
+from cli.regions.output import remarks
+from cli.ui.output import note, one_line, print_json
+from thaiyyal.errors import ApiError, Unreachable
+
+SECTION = "Operate a cluster"
+ORDER = 160
+
+_view_timeout_s: Final = 5.0
+
+
+@click.command()
+@click.argument("name", metavar="NODE")
+@click.option("--force", is_flag=True, help="Even though it lives and is not drained: what it runs is lost.")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def command(name: str, force: bool, yes: bool, addresses: list[str], as_json: bool) -> None:
+    members = call_node(addresses, lambda client: client.cluster.members())
+    found = find_member(members, name)
+    if found is not None:
+        name = found.id
+        cost = region_tolerance_warning(members, found) if is_regional_voter(found) else ""
+        who = f"{found.id} at {found.address} ({vote_text(found)}, {state_text(found)})"
+        confirm(f"{cost}Forget {who} for ever?", yes)
+    call_node(addresses, lambda client: client.cluster.remove(name, force=force))
+    if as_json:
+        print_json({"removed": name})
+    else:
+        note(f"{name} is no member any more, and can never be one again")
+        if is_regional_voter(found):
+            with contextlib.suppress(
+                ApiError, Unreachable, TimeoutError
+            ):  # the node that was asked may be gone
+                view = call_node(
+                    addresses, lambda client: asyncio.wait_for(client.regions.view(), _view_timeout_s)
+                )
+                note("\n".join([f"the cluster {one_line(view.verdict)}", *remarks(view)]))

@@ -1,0 +1,39 @@
+"""Cut a node off now: for one that was broken into, or whose disk was stolen.
+
+Every other node closes its links to it and refuses its certificate; what it runs is handed over as from a dead
+node. Then gossip's keys and the cluster's CA are replaced, since it knows them.
+"""
+
+from __future__ import annotations
+
+import click
+
+from cli.cluster.member_output import find_member, state_text, vote_text
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import confirm, json_option, node_option, yes_option
+from cli.ui.output import note, print_json
+
+SECTION = "Operate a cluster"
+ORDER = 170
+
+
+@click.command()
+@click.argument("name", metavar="NODE")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def command(name: str, yes: bool, addresses: list[str], as_json: bool) -> None:
+    members = call_node(addresses, lambda client: client.cluster.members())
+    found = find_member(members, name)
+    if found is not None:
+        name = found.id
+        confirm(
+            f"Cut {found.id} at {found.address} ({vote_text(found)}, {state_text(found)}) off for ever?", yes
+        )
+    call_node(addresses, lambda client: client.cluster.revoke(name))
+    if as_json:
+        print_json({"revoked": name})
+    else:
+        note(f"{name} is cut off; what it knew is being replaced: thaiyyal-node cert list")

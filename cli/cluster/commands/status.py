@@ -1,0 +1,143 @@
+"""Show how many losses the cluster survives, the node that answers, and what is under way."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import click
+from rich.text import Text
+
+from cli.cluster.member_output import fault_tolerance_line
+from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
+from cli.common.options import json_option, node_option
+from cli.regions.output import status_line, verdict_style
+from cli.ui.hints import with_node
+from cli.ui.output import note, out_console, print_json, print_table, value_text
+from thaiyyal.api.cluster import Cluster
+from thaiyyal.client import ApiError, Unreachable
+
+SECTION = "Operate a cluster"
+ORDER = 10
+
+
+@click.command()
+@node_option
+@json_option
+@click.option(
+    "--all", "everything", is_flag=True, help="Every figure of the node, its leader and the cluster."
+)
+def command(addresses: list[str], as_json: bool, everything: bool) -> None:
+    status = call_node(addresses, lambda client: client.status())
+    cluster: Cluster | None = None
+    missing = ""
+    try:
+        cluster = call_node(addresses, lambda client: client.cluster.view(), retry=WAIT_FOR_DIAGNOSIS)
+    except ApiError as error:
+        missing = error.detail or error.title
+    except Unreachable as error:
+        missing = str(error)
+    if as_json:
+        state = dict(cluster.raw) if cluster is not None else {"missing": missing}
+        print_json({**status, "cluster_state": state})
+        return
+    if cluster is not None:
+        print_fault_tolerance(cluster)
+        if status.get("region"):
+            print_regions(addresses)
+    else:
+        reason = str(status.get("reason") or "")
+        also = f" ({reason})" if reason and reason not in missing else ""
+        note(f"nothing is known of the cluster: {missing}{also}")
+    if everything:
+        rows = _flatten(status) + (_flatten(dict(cluster.raw), "cluster") if cluster is not None else [])
+    else:
+        rows = _summary_rows(status, dict(cluster.raw) if cluster is not None else {})
+    print_table(("WHAT", "VALUE"), rows, whole=("VALUE",))
+    if not everything:
+        note("All figures: thaiyyal-node status --all")
+
+
+def print_fault_tolerance(cluster: Cluster) -> None:
+    """The lines for `status`, in the colour of what they say."""
+    style = "green" if cluster.losses_survived > 0 else "yellow"
+    if cluster.leader_id is None or cluster.losses_survived < 0:
+        style = "red"
+    out_console().print(Text(with_node(fault_tolerance_line(cluster)), style=style))
+    for line in (feature_level_line(cluster), cluster.trust):
+        if line:
+            out_console().print(Text(line, style="yellow"))
+
+
+def print_regions(addresses: list[str]) -> None:
+    """In one line, if that can be had."""
+    try:
+        view = call_node(addresses, lambda client: client.regions.view(), retry=WAIT_FOR_DIAGNOSIS)
+    except (ApiError, Unreachable):
+        return
+    if view.regions:
+        out_console().print(Text(status_line(view), style=verdict_style(view)))
+
+
+def feature_level_line(cluster: Cluster) -> str:
+    """In one line: what all members know, and who is to be upgraded; "" when nothing is held back."""
+    level, highest, behind = (
+        cluster.feature_level,
+        cluster.feature_level_max,
+        cluster.feature_level_held_by,
+    )
+    if not behind and level >= highest:
+        return ""
+    reason = f"held back by {', '.join(behind[:5])}" if behind else "it is being raised"
+    more = f" and {len(behind) - 5} more" if len(behind) > 5 else ""
+    return f"feature level {level} of {highest}; {reason}{more}"
+
+
+_THIS_NODE: Final = (
+    "version",
+    "node_id",
+    "role",
+    "region",
+    "witness",
+    "api",
+    "cluster",
+    "data_dir",
+    "uptime_s",
+    "ready",
+    "reason",
+)
+_WHOLE_CLUSTER: Final = (
+    ("leader_id", "leader"),
+    ("term", "term"),
+    ("members_up", "nodes up"),
+    ("executions_live", "executions live"),
+    ("executions_without_next_step", "executions without a next step"),
+    ("tasks_running", "tasks running"),
+    ("tasks_queued", "tasks queued"),
+    ("slots", "slots"),
+)
+
+
+def _summary_rows(status: Mapping[str, Any], cluster: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """What people look for first: this node, then all of them."""
+    rows = [
+        (name, value_text(status[name], width=80))
+        for name in _THIS_NODE
+        if status.get(name) not in (None, "")
+    ]
+    rows += [
+        (text, "not known: nobody leads" if cluster[name] is None else value_text(cluster[name], width=80))
+        for name, text in _WHOLE_CLUSTER
+        if name in cluster
+    ]
+    return [(name, value.strip('"')) for name, value in rows]
+
+
+def _flatten(value: Any, name: str = "") -> list[tuple[str, str]]:
+    if isinstance(value, dict) and value:
+        return [
+            line
+            for key, item in value.items()
+            for line in _flatten(item, f"{name}.{key}" if name else str(key))
+        ]
+    return [(name.removeprefix("engine."), value if isinstance(value, str) else value_text(value, width=80))]

@@ -1,0 +1,175 @@
+"""Join tokens: `create`, `list`, `revoke ID`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import click
+
+from cli.common.addresses import is_loopback, parse_address, port_is_free
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, DurationParam, json_option, node_option
+from cli.server.region_options import read_region
+from cli.ui.output import age_text, note, print_json, print_table
+from node.sites import NO_SITE, Site
+from thaiyyal.api.cluster import JoinToken, Member
+from thaiyyal.client import Client
+
+SECTION = "Operate a cluster"
+ORDER = 50
+
+_REGION_PLACEHOLDER: Final = "REGION"
+"""No region may be called so: a line that is pasted as it is gets an error, not a node in the wrong place."""
+
+command = CommandGroup()
+
+
+@command.command("create")
+@click.option(
+    "--role", type=click.Choice(["voter", "worker", "witness", "any"]), default="any", show_default=True,
+    help="What may join with it. A witness's is that of a voter.",
+)  # fmt: skip
+@click.option(
+    "--region", metavar="NAME", callback=read_region, help="For the line: where the new node stands."
+)
+@click.option(
+    "--ttl", default="1h", show_default=True, type=DurationParam(days_max=366), help="How long it is good."
+)
+@click.option(
+    "--uses", type=click.IntRange(1, 100_000), default=1, show_default=True, help="How many nodes may join."
+)
+@click.option("--note", "text", metavar="TEXT", default="", help="For `token list`.")
+@click.option("--quiet", "-q", is_flag=True, help="Print the token alone, for scripts.")
+@change_request_options
+@node_option
+@json_option
+def create_command(
+    role: Any, region: str, ttl: float, uses: int, text: str, quiet: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Make a join token and print the line that starts a node with it.
+
+    Whoever has it can join: hand it over as you would a password.
+    """
+    site = Site(region, is_witness=role == "witness")
+    role = "voter" if site.is_witness else role
+
+    async def request(client: Client) -> tuple[JoinToken, tuple[Member, ...]]:
+        members = () if quiet else await client.cluster.members()
+        return await client.cluster.create_token(role=role, ttl_s=ttl, uses=uses, note=text), members
+
+    token, members = call_node(addresses, request)
+    line = "" if quiet else start_line(token, members, site)
+    if quiet:
+        click.echo(token.text)
+    elif as_json:
+        print_json({**asdict(token), "start": line})
+    else:
+        click.echo(line)
+        several = "once" if token.uses_left == 1 else f"{token.uses_left} times"
+        note(
+            f"good for {_time_left_text(token.expires_at)}, {several}; "
+            f"take it back with: thaiyyal-node token revoke {token.id}"
+        )
+        if _REGION_PLACEHOLDER in line.split():
+            known_regions = (
+                ", ".join(sorted({member.region for member in members if member.region})) or "none yet"
+            )
+            note(
+                f"For {_REGION_PLACEHOLDER} write where the new node stands; the members' regions: {known_regions}"
+            )
+        if "--api" in line:
+            note(
+                "The members listen on loopback, so only nodes of this machine can join; a directory and ports of its "
+                "own are what it needs beside them. For other hosts start the first node with --advertise HOST."
+            )
+
+
+def start_line(token: JoinToken, members: Sequence[Member], site: Site = NO_SITE) -> str:
+    """What to paste on the host of the new node. On one machine ports and directory must be its own."""
+    live = [member for member in members if member.status == "up" and member.address]
+    voters = [member for member in live if member.vote in ("leader", "voter")] or live
+    addresses = [member.address for member in voters[:2]]
+    parts = ["thaiyyal-node start"]
+    own = []
+    if addresses and all(is_loopback(parse_address(address)[0]) for address in addresses):
+        endpoints = [parse_address(member.address) for member in members if member.address]
+        host = endpoints[0][0]
+        taken = {port for _, port in endpoints}
+        taken |= {parse_address(member.api_address)[1] for member in members if member.api_address}
+        port = _next_free_port(max(port for _, port in endpoints), taken)
+        api = _next_free_port(port, taken)
+        short = "" if host == "127.0.0.1" else f"[{host}]" if ":" in host else host
+        own.append(f"--data-dir node{len(members) + 1} --cluster {short}:{port} --api {short}:{api}")
+        addresses = addresses[:1]  # it runs, and it is on the same machine
+    parts += own
+    parts += [f"--join {','.join(addresses) or 'HOST:7411'}", f"--token {token.text}"]
+    if token.role == "worker":
+        parts.append("--role worker")
+    if site.is_witness:
+        parts.append("--role witness")
+    if site != NO_SITE or any(member.region for member in members):
+        parts.append(f"--region {site.region or _REGION_PLACEHOLDER}")
+    return " ".join(parts)
+
+
+def _next_free_port(after: int, taken: set[int]) -> int:
+    """The next port that no member has and nobody listens on here; another one may be first, and `start` says so."""
+    for port in range(after + 1, min(after + 200, 65536)):
+        if port not in taken and port_is_free(port) and port_is_free(port, udp=True):
+            return port
+    return 0
+
+
+def _time_left_text(moment: str) -> str:
+    seconds = (datetime.fromisoformat(moment) - datetime.now(UTC)).total_seconds()
+    for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
+        if seconds >= size - 5:  # what was made for an hour is told as one
+            return f"{seconds / size:.0f} {unit}"
+    return f"{max(0.0, seconds):.0f} s"
+
+
+@command.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List the tokens that can still be used; their text is shown only when they are made."""
+    tokens = call_node(addresses, lambda client: client.cluster.tokens())
+    if as_json:
+        print_json(
+            [{name: value for name, value in asdict(token).items() if name != "text"} for token in tokens]
+        )
+        return
+    tokens = tuple(
+        t for t in tokens if t.uses_left and datetime.fromisoformat(t.expires_at) > datetime.now(UTC)
+    )
+    if not tokens:
+        note("no token can be used; make one with: thaiyyal-node token create")
+        return
+    print_table(
+        ("ID", "ROLE", "USES", "EXPIRES", "MADE", "NOTE"),
+        [
+            (
+                token.id,
+                token.role,
+                token.uses_left,
+                f"in {_time_left_text(token.expires_at)}",
+                age_text(token.created_at),
+                token.note,
+            )
+            for token in tokens
+        ],
+    )
+
+
+@command.command("revoke")
+@click.argument("token_id", metavar="ID")
+@change_request_options
+@node_option
+def revoke_command(token_id: str, addresses: list[str]) -> None:
+    """Take a token back: nothing can join with it any more. Nodes that have joined stay."""
+    call_node(addresses, lambda client: client.cluster.revoke_token(token_id))
+    note(f"{token_id} is good for nothing any more")

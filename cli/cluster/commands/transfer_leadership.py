@@ -1,0 +1,26 @@
+"""Let another voter lead: NODE, or the one that is furthest."""
+
+from __future__ import annotations
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import print_json
+
+SECTION = "Operate a cluster"
+ORDER = 150
+
+
+@click.command()
+@click.argument("name", metavar="[NODE]", required=False)
+@change_request_options
+@node_option
+@json_option
+def command(name: str | None, addresses: list[str], as_json: bool) -> None:
+    leader = call_node(addresses, lambda client: client.cluster.transfer_leadership(name))
+    if as_json:
+        print_json({"leader_id": leader})
+    else:
+        click.echo(f"{leader} leads")

@@ -1,0 +1,188 @@
+"""Nodes of a cluster as people read them: a line for each, and what losses all of them survive."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from rich.text import Text
+
+from cli.ui.output import COLOURS, abbreviate_list, one_line, range_text
+from thaiyyal.api.cluster import Cluster, Member
+
+MEMBER_COLOURS: Final = {
+    "leader": "bold green",
+    "voter": "green",
+    "learner": "cyan",
+    "standby": "blue",
+    "up": "green",
+    "deaf": "yellow",
+    "down": "red",
+    "joining": "cyan",
+    "unknown": "yellow",
+    "draining": "yellow",
+    "drained": "yellow",
+    "paused": "yellow",
+}
+MEMBER_COLUMNS: Final = (
+    "ID", "ADDRESS", "VOTE", "STATUS", "RUNNING", "LAG", "RTT", "VERSION", "QUEUES", "LABELS", "DETAIL",
+)  # fmt: skip
+# What says least on a narrow screen goes first; who it is, its vote, its status and why are always shown.
+MEMBER_DROPS: Final = ("LABELS", "QUEUES", "VERSION", "RTT", "LAG", "RUNNING", "API", "ADDRESS")
+NO_REGION: Final = "no region"
+
+
+def member_rows(members: Sequence[Member], here: str = "") -> list[tuple[Any, ...]]:
+    """A line per node, as MEMBER_COLUMNS says. `here` is the id of the node that answered."""
+    short = short_ids([member.id for member in members])
+    return [
+        (
+            short[member.id] + ("*" if member.id == here else ""),
+            member.address,
+            _coloured(vote_text(member)),
+            _coloured(state_text(member)),
+            f"{'?' if member.running is None else member.running}/{member.slots}",
+            lag_text(member),
+            "" if member.rtt_ms is None else f"{member.rtt_ms:.1f} ms",
+            member.version,
+            "all" if member.queues is None else ",".join(member.queues),
+            ",".join(f"{name}={value}" for name, value in sorted(member.labels.items())),
+            detail_text(member),
+        )
+        for member in members
+    ]
+
+
+def detail_text(member: Member) -> str:
+    """Of a node that drains, also when it is expected to be empty."""
+    empty = member.expected_empty
+    expected = f"expected to be empty {range_text(empty.earliest, empty.latest)}" if empty else ""
+    return "; ".join(filter(None, (member.detail, expected)))
+
+
+def rows_with_capabilities(
+    members: Sequence[Member], here: str, *, at: int
+) -> tuple[list[str], list[tuple[Any, ...]]]:
+    """(columns, rows) with WALLS and RESERVED at that place."""
+    words = {True: "yes", False: "no", None: ""}
+    rows = zip(members, member_rows(members, here), strict=True)
+    columns = [*MEMBER_COLUMNS[:at], "WALLS", "RESERVED", *MEMBER_COLUMNS[at:]]
+    return columns, [
+        (*row[:at], words[member.has_walls], reserved_text(member), *row[at:]) for member, row in rows
+    ]
+
+
+def with_regions(
+    members: Sequence[Member], columns: Sequence[str], rows: Sequence[tuple[Any, ...]], *, at: int
+) -> tuple[list[str], list[tuple[Any, ...]]]:
+    """(columns, rows) with REGION at that place, if a node names one."""
+    if not any(member.region for member in members):
+        return list(columns), list(rows)
+    cells = [one_line(member.region or NO_REGION) + " (witness)" * member.witness for member in members]
+    rows = [(*row[:at], cell, *row[at:]) for cell, row in zip(cells, rows, strict=True)]
+    return [*columns[:at], "REGION", *columns[at:]], rows
+
+
+def missing_sandbox_lines(members: Sequence[Member]) -> list[str]:
+    """Why nodes have no walls; those that lack the same in one line."""
+    short = short_ids([member.id for member in members])
+    by_reason: dict[str, list[str]] = {}
+    for member in members:
+        if member.has_walls is False and member.slots:
+            by_reason.setdefault(member.why_no_walls, []).append(short[member.id])
+    return [
+        f"no walls on {', '.join(ids[:5])}{f' and {len(ids) - 5} more' if len(ids) > 5 else ''}: {reason}"
+        for reason, ids in by_reason.items()
+    ]
+
+
+def reserved_text(member: Member) -> str:
+    """`cpu=1/8,memory=3/29.5GiB,gpu=0/1`: reserved, and offered."""
+    from node.language.policies.resources import GIB, MEMORY
+
+    words = []
+    for name, offered in (member.offered or {}).items():
+        unit, step, digits = ("GiB", GIB, 2) if name == MEMORY else ("", 1, 3)
+        taken = (
+            "?" if member.reserved is None else f"{round(member.reserved.get(name, 0) / step, digits):.12g}"
+        )
+        words.append(f"{one_line(name)}={taken}/{round(offered / step, digits):.12g}{unit}")
+    return ",".join(words)
+
+
+def limits_lines(members: Sequence[Member]) -> list[str]:
+    """How nodes hold steps to their `resources`; those that do it alike in one line."""
+    short = short_ids([member.id for member in members])
+    by_why: dict[str, list[str]] = {}
+    for member in members:
+        if member.limits is not None:
+            by_why.setdefault(one_line(member.why_watched), []).append(short[member.id])
+    return [
+        f"watched on {abbreviate_list(ids)}: {why}"
+        if why
+        else f"held by the kernel on {abbreviate_list(ids)}"
+        for why, ids in sorted(by_why.items())
+    ]
+
+
+def short_ids(ids: Sequence[str]) -> dict[str, str]:
+    """The shortest beginnings, of 6 characters at least, that name each node alone."""
+    for length in range(6, max((len(node_id) for node_id in ids), default=6) + 1):
+        short = {node_id: node_id[:length] for node_id in ids}
+        if len(set(short.values())) == len(short):
+            return short
+    return {node_id: node_id for node_id in ids}
+
+
+def vote_text(member: Member) -> str:
+    """`none` is the API's word for a worker."""
+    return "worker" if member.vote == "none" else member.vote
+
+
+def state_text(member: Member) -> str:
+    """Its status; of a node that is up and drains, that."""
+    if member.status == "up" and member.draining:
+        return "drained" if member.drained else "draining"
+    if member.status == "up" and member.paused:
+        return "paused"
+    return member.status
+
+
+def lag_text(member: Member) -> str:
+    """Entries of the log behind the leader; nothing for those who hold no log."""
+    return "" if member.lag_entries is None or member.vote == "leader" else str(member.lag_entries)
+
+
+def _coloured(word: str) -> Text:
+    return Text(word, style=MEMBER_COLOURS.get(word, COLOURS.get(word, "")))
+
+
+def fault_tolerance_line(cluster: Cluster) -> str:
+    """In one line: how many losses are survived, and what the autopilot waits for."""
+    if cluster.leader_id is None:
+        return cluster.next or (
+            f"no leader: {cluster.voters_live} of {cluster.voters} voters are seen, a majority of them has to reach "
+            "each other"
+        )
+    voters = f"{cluster.voters_live} of {cluster.voters} voters live"
+    losses = max(0, cluster.losses_survived)
+    if cluster.losses_survived < 0:
+        text = f"no majority: {voters}; nothing can be decided until another one is back"
+    elif losses == 0:
+        text = f"survives no loss of a voter ({voters})"
+    else:
+        text = f"survives the loss of {losses} voter{'s' if losses > 1 else ''} ({voters})"
+    if cluster.next:
+        return f"{text}; next: {cluster.next}"
+    missing = cluster.voters_wanted - cluster.members
+    if missing > 0:
+        nodes = f"{missing} more node{'s' if missing > 1 else ''}"
+        return f"{text}; {nodes} would make it {cluster.voters_wanted} voters: thaiyyal-node token create"
+    return text
+
+
+def find_member(members: Sequence[Member], name: str) -> Member | None:
+    """The member that is meant; None when none is or several are: then the cluster says so itself."""
+    exact = [member for member in members if name in (member.id, member.address)]
+    found = exact or [member for member in members if member.id.startswith(name)]
+    return found[0] if len(found) == 1 else None

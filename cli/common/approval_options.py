@@ -1,0 +1,101 @@
+"""`--wait` and `--urgent`: what a command does when others have to agree to its call."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, Final
+
+import click
+
+from cli.approvals.change_request_output import approval_due_text, print_pending_approval, still_open_text
+from cli.common.options import Command
+from cli.ui.output import note
+from thaiyyal.api.approvals.decisions import ChangeRequest
+from thaiyyal.client import WaitsForAgreement, WhenHeld
+
+_APPROVAL_SETTINGS_KEY: Final = "cli.common.approval_options.when"
+"""Of the context: what the options say."""
+_reason_chars_max: Final = 1000
+"""A node takes no more; it would say so when the call waits already."""
+
+
+def change_request_options_with(wait_help: str) -> Callable[[Command], Command]:
+    """As `held_options`, for a command that has more to say about `--wait`."""
+
+    def add(command: Command) -> Command:
+        urgent = click.option(
+            "--urgent",
+            metavar="REASON",
+            expose_value=False,
+            callback=_store_urgent,
+            help="Where others have to agree, and the rule says @urgent: go ahead before they do.",
+        )
+        wait = click.option("--wait", is_flag=True, expose_value=False, callback=_store_wait, help=wait_help)
+        return wait(urgent(command))
+
+    return add
+
+
+def change_request_options(command: Command) -> Command:
+    """For every command that changes something. `ask` goes by them."""
+    return change_request_options_with("Where others have to agree: wait for that, and go on.")(command)
+
+
+run_options: Final = change_request_options_with(
+    "Where others have to agree: wait for that, and go on; with --no-wait only until it is started."
+)
+
+
+def is_mutating_command() -> bool:
+    """Has the present command these options?"""
+    context = click.get_current_context(silent=True)
+    return context is not None and _APPROVAL_SETTINGS_KEY in context.meta
+
+
+def current_approval_settings() -> WhenHeld:
+    """What the options of the present command say."""
+    context = click.get_current_context(silent=True)
+    found: WhenHeld | None = None if context is None else context.meta.get(_APPROVAL_SETTINGS_KEY)
+    return found or WhenHeld()
+
+
+def _store_wait(context: click.Context, parameter: click.Parameter, wait: bool) -> None:
+    _store(context, wait=wait)
+
+
+def _store_urgent(context: click.Context, parameter: click.Parameter, reason: str | None) -> None:
+    if reason is not None and (not reason.strip() or reason.startswith("--")):
+        raise click.BadParameter("say what cannot wait, such as --urgent INC-812; all admins see it")
+    if reason is not None and len(reason) > _reason_chars_max:
+        raise click.BadParameter(f"a reason has at most {_reason_chars_max} characters")
+    _store(context, urgent=reason)
+
+
+def _store(context: click.Context, **said: Any) -> None:
+    context.meta[_APPROVAL_SETTINGS_KEY] = replace(
+        context.meta.get(_APPROVAL_SETTINGS_KEY, WhenHeld()), **said
+    )
+
+
+@contextmanager
+def reporting_approval_waits() -> Iterator[WhenHeld]:
+    """For a client that says what it waits for; and how to come back to it, when it is broken off."""
+    open_requests: dict[str, WaitsForAgreement] = {}
+
+    def on_wait(pending: WaitsForAgreement) -> None:
+        open_requests[pending.request] = pending
+        print_pending_approval(pending)
+
+    def on_end(decision: ChangeRequest) -> None:
+        open_requests.pop(decision.id, None)
+        if decision.urgent and decision.waits_for and not decision.has_ended:
+            note(f"{decision.id}: {approval_due_text(decision)}")
+
+    try:
+        yield replace(current_approval_settings(), on_wait=on_wait, on_end=on_end)
+    except BaseException:
+        for pending in open_requests.values():
+            note(still_open_text(pending))
+        raise

@@ -1,0 +1,81 @@
+"""`--on code=42`: the labels of the nodes that run a workflow, put into its definition."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Final
+
+import click
+
+from cli.common import exits
+from cli.server.cluster_options import read_labels
+
+_SEPARATORS: Final = re.compile(r"[\s,:]*")
+_DECODER: Final = json.JSONDecoder(parse_int=str)  # only the ends of values count
+
+
+def _read(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    try:
+        return read_labels(values)
+    except ValueError as error:
+        raise click.BadParameter(str(error), context, parameter) from None
+
+
+on_option = click.option(
+    "--on",
+    metavar="NAME=VALUE,…",
+    multiple=True,
+    callback=_read,
+    help="Run all its steps on nodes that were started with these --labels, such as code=42.",
+)
+
+
+def with_node_labels(json_text: str, on: Mapping[str, str]) -> str:
+    """A workflow with these in its `policy.labels`, and with the `language` without which they do not count.
+
+    All else stays as it was written: at level 1, numbers and repeated keys mean more than a parser keeps. Ends the
+    command where something else stands in their place.
+    """
+    if not on:
+        return json_text
+    workflow = _members(json_text, "the workflow")
+    policy = _members(dict(workflow).get("policy", "null"), "`policy`")
+    labels = _members(dict(policy).get("labels", "null"), "`policy.labels`")
+    if not all(value.startswith('"') for name, value in labels if name not in on):
+        raise exits.Stop("--on: the values of `policy.labels` must be texts; correct the file", exits.NOT_OK)
+    labelled = _object(labels, {name: json.dumps(value) for name, value in on.items()})
+    level = {"language": "1"} if dict(workflow).get("language", "null") == "null" else {}
+    return _object(workflow, {**level, "policy": _object(policy, {"labels": labelled})})
+
+
+def _members(text: str, what: str) -> list[tuple[str, str]]:
+    """(key, text of its value) of valid JSON; null has none."""
+    text = text.strip()
+    if text == "null":
+        return []
+    if not text.startswith("{"):
+        raise exits.Stop(f"--on: {what} must be an object to take labels; correct the file", exits.NOT_OK)
+    found, at = [], _skip(text, 1)
+    while text[at] != "}":
+        key, at = _DECODER.raw_decode(text, at)
+        start = _skip(text, at)
+        _, end = _DECODER.raw_decode(text, start)
+        found.append((key, text[start:end]))
+        at = _skip(text, end)
+    return found
+
+
+def _skip(text: str, at: int) -> int:
+    found = _SEPARATORS.match(text, at)
+    assert found is not None
+    return found.end()
+
+
+def _object(members: list[tuple[str, str]], changes: Mapping[str, str]) -> str:
+    there = dict(members)
+    new = [(key, value) for key, value in changes.items() if key not in there]
+    return (
+        "{" + ",".join(f"{json.dumps(key)}:{changes.get(key, value)}" for key, value in new + members) + "}"
+    )

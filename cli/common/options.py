@@ -1,0 +1,263 @@
+"""Options that several commands share, and the reading of what users give: inputs, addresses."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+from click.shell_completion import CompletionItem
+
+from cli.common import exits
+from cli.common.files import file_value, parse_argument, print_source_warnings, read_object
+from cli.ui.hints import NODE_OPTION_KEY
+from thaiyyal._transport.connection import DEFAULT_ADDRESS, normalize_address
+from thaiyyal.api.workflows.names import VersionPin, split_name
+from thaiyyal.errors import ApiError
+from thaiyyal.files import File
+
+if TYPE_CHECKING:
+    from thaiyyal.client import Client
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+
+def node_option(command: Command) -> Command:
+    """`--node`: which node to talk to; several are tried in turn."""
+    return click.option(
+        "--node",
+        "-n",
+        "addresses",
+        metavar="ADDRESS[,ADDRESS…]",
+        envvar="THAIYYAL_NODE",
+        default=DEFAULT_ADDRESS.removeprefix("http://"),
+        show_default=True,
+        show_envvar=True,
+        callback=_addresses,
+        help="The node to talk to; of several, the first that answers.",
+    )(command)
+
+
+def node_argument(command: Command) -> Command:
+    """The node as the command's object, where `--node` would hide it."""
+    return click.argument(
+        "addresses",
+        metavar="[ADDRESS[,ADDRESS…]]",
+        envvar="THAIYYAL_NODE",
+        default=DEFAULT_ADDRESS.removeprefix("http://"),
+        callback=_addresses,
+    )(command)
+
+
+def proxies_of(option: str | None) -> Any:
+    """What `--http-proxy` stands for. Raises click.BadParameter, without a password."""
+    from node.worker.http_steps.proxies import ProxyInvalid, read_proxies
+
+    try:
+        return read_proxies(option, os.environ)
+    except ProxyInvalid as error:
+        raise click.BadParameter(str(error), param_hint="--http-proxy") from None
+
+
+def json_option(command: Command) -> Command:
+    """`--json`: output for programs."""
+    return click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")(command)
+
+
+def _addresses(context: click.Context, parameter: click.Parameter, value: str) -> list[str]:
+    try:
+        addresses = [normalize_address(part) for part in value.split(",") if part.strip()]
+    except ValueError as error:
+        raise click.BadParameter(str(error), context, parameter) from None
+    if not addresses:
+        raise click.BadParameter("it is empty; give HOST:PORT, such as 127.0.0.1:7410", context, parameter)
+    if context.get_parameter_source("addresses") is click.core.ParameterSource.COMMANDLINE:
+        context.meta[NODE_OPTION_KEY] = addresses
+    return addresses
+
+
+def complete_file_path(
+    context: click.Context, parameter: click.Parameter, incomplete: str
+) -> list[CompletionItem]:
+    """For the shell's completion, where an argument is a file or `-`."""
+    return [CompletionItem(incomplete, type="file")]
+
+
+class CommandGroup(click.Group):
+    """Commands under a command. Its help says of each a whole sentence, where click would cut it at the line's end."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """As click, uncut."""
+        with formatter.section("Commands"):
+            formatter.write_dl(
+                [(name, command.get_short_help_str(200)) for name, command in sorted(self.commands.items())]
+            )
+
+
+class InputPairs(dict[str, Any]):
+    """Names with their values. `texts`: as those were typed that are JSON and no text."""
+
+    def __init__(self, *given: Any) -> None:
+        super().__init__(*given)
+        self.texts: dict[str, str] = {}
+
+
+def parse_pairs(
+    context: click.Context, parameter: click.Parameter, values: Sequence[str]
+) -> InputPairs | None:
+    """`amount=3 name=Anna flags='[true]' csv=@sales.csv`: each as `typed_value` reads it. `@FILE` has many of them.
+
+    What is given by itself replaces what a file says.
+    """
+    if not values:
+        return None
+    many: dict[str, Any] = {}
+    pairs = InputPairs()
+    for value in values:
+        if value.startswith("@"):
+            source = read_object(value[1:], "inputs are a JSON object")
+            print_source_warnings(value[1:], source)
+            many |= source.value
+            continue
+        name, equals, text = value.partition("=")
+        if not equals or not name:
+            raise click.BadParameter(f"{value!r} is not NAME=VALUE or @FILE", context, parameter)
+        if name in pairs:
+            raise click.BadParameter(f"{name!r} is given twice", context, parameter)
+        pairs[name], as_typed = parse_argument(text)
+        if not isinstance(pairs[name], str):
+            pairs.texts[name] = as_typed
+    result = InputPairs(many | pairs)
+    result.texts = pairs.texts
+    return result
+
+
+def parse_files(context: click.Context, parameter: click.Parameter, values: Sequence[str]) -> dict[str, File]:
+    """`logo=PATH`: each file as it is."""
+    files: dict[str, File] = {}
+    for value in values:
+        name, equals, path = value.partition("=")
+        if not equals or not name or not path:
+            raise click.BadParameter(f"{value!r} is not NAME=PATH", context, parameter)
+        if name in files:
+            raise click.BadParameter(f"{name!r} is given twice", context, parameter)
+        files[name] = file_value(path)
+    return files
+
+
+def input_options_hint(paths: Iterable[str], workflow: str | None = None) -> str:
+    """What to type for inputs that are missing or do not fit, by their paths in the answer. `workflow`: its JSON,
+    which knows what is a file."""
+    names = dict.fromkeys(path.removeprefix("inputs.") for path in paths)
+    files = _inputs_of_type(json.loads(workflow), "bytes") if workflow is not None else set()
+    given = [
+        f"--file {shlex.quote(name)}=PATH" if name in files else f"--input {shlex.quote(name)}=VALUE"
+        for name in names
+    ]
+    return f"Add {' '.join(given)}"
+
+
+def _inputs_of_type(workflow: Any, kind: str) -> set[str]:
+    """Names of the inputs that are declared as such."""
+    try:
+        return {name for name, input in workflow["inputs"].items() if input.get("type") == kind}
+    except (LookupError, TypeError, AttributeError):  # the node says what is wrong with it
+        return set()
+
+
+def missing_inputs(workflow: Any, given: Iterable[str]) -> list[str]:
+    """Names of the inputs without which the workflow does not start."""
+    try:
+        return [
+            name for name, input in workflow["inputs"].items() if input.get("required") and name not in given
+        ]
+    except (LookupError, TypeError, AttributeError):
+        return []
+
+
+def apply_declared_types(inputs: InputPairs | None, workflow: Any) -> dict[str, Any] | None:
+    """What a workflow takes as a string stays the text that was typed: `order=4711`."""
+    if not inputs:
+        return inputs
+    strings = _inputs_of_type(workflow, "string")
+    return inputs | {name: text for name, text in inputs.texts.items() if name in strings}
+
+
+def parse_workflow_ref(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:
+    """(id, pin) of `order@8`, as it was typed."""
+    try:
+        return split_name(name, version)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
+async def apply_registered_types(
+    client: Client, workflow_id: str, version: VersionPin, pairs: InputPairs | None
+) -> dict[str, Any] | None:
+    """As `as_declared`, for a registered workflow; asks for the declaration where it matters."""
+    if not pairs or not pairs.texts:
+        return pairs
+    try:
+        registered = await client.get_workflow(workflow_id, version=version)
+    except ApiError:  # what they are for is refused, and says what is wrong
+        return pairs
+    return apply_declared_types(pairs, registered.payload)
+
+
+def parse_text_pairs(
+    context: click.Context, parameter: click.Parameter, values: Sequence[str]
+) -> dict[str, str] | None:
+    """`team=blue`: as parse_pairs, but every value stays text."""
+    if not values:
+        return None
+    pairs = {}
+    for value in values:
+        name, equals, text = value.partition("=")
+        if not equals or not name:
+            raise click.BadParameter(f"{value!r} is not NAME=VALUE", context, parameter)
+        pairs[name] = text
+    return pairs
+
+
+def duration_s(text: str) -> float:
+    """`90`, `90s`, `5m`, `2h`, `1d` as seconds. Raises ValueError."""
+    found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(s|m|min|h|d)?", text.strip().lower(), re.ASCII)
+    if found is None:
+        raise ValueError(f"{text!r} is not a time; give seconds, or 90s, 5m, 2h, 1d")
+    return float(found[1]) * {None: 1, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400}[found[2]]
+
+
+class DurationParam(click.ParamType):  # type: ignore[type-arg]  # older releases of click know of none
+    """An option's `90s`, `5m` or `2h`, as seconds. With `days_max`: from a second to so many days."""
+
+    name = "time"
+
+    def __init__(self, days_max: int | None = None) -> None:
+        self._days_max = days_max
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """As click."""
+        try:
+            seconds = duration_s(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+        if self._days_max is not None and not 1 <= seconds <= self._days_max * 86400:
+            self.fail(f"{value!r} is not from 1s to {self._days_max}d", param, ctx)
+        return seconds
+
+
+yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+
+
+def confirm(question: str, yes: bool) -> None:
+    """Ask on a terminal; elsewhere nothing is done without --yes."""
+    if yes:
+        return
+    if not os.isatty(0):
+        raise click.UsageError(f"{question} Nobody is there to be asked: add --yes.")
+    if not click.confirm(question, err=True):
+        raise exits.Stop("nothing was done", exits.NOT_OK)

@@ -1,0 +1,98 @@
+"""Print a link to the web console that logs you in.
+
+What logs you in stands behind its `#`, which browsers keep to themselves.
+"""
+
+from __future__ import annotations
+
+import getpass
+import socket
+from datetime import UTC, datetime
+from typing import Final
+from urllib.parse import urlsplit
+
+import click
+
+from cli.approvals.change_request_output import pending_approval_text
+from cli.common.node_calls import FAIL_FAST, WAIT_FOR_DIAGNOSIS, call_node
+from cli.common.options import node_option
+from cli.ui.output import note
+from thaiyyal._transport.credentials import find_local_access
+from thaiyyal._transport.endpoints import EndpointResolver
+from thaiyyal.api.access.control import ApiToken
+from thaiyyal.client import ApiError, Client, Unreachable, Untrusted, WaitsForAgreement
+
+SECTION = "Look at executions"
+ORDER = 10
+
+PROXY_TOKEN_S: Final = 12 * 3600.0
+"""Of the token in a link through a proxy: a day's work."""
+
+
+@click.command()
+@node_option
+def command(addresses: list[str]) -> None:
+    at_root = [address for address in addresses if not urlsplit(address).path]
+    if not at_root:
+        raise click.UsageError(f"{addresses[0]}: the console is at the root of a host, not below a path")
+    address = _first_reachable(at_root)
+    endpoint = EndpointResolver(None, None, None).to(address)
+    token = endpoint.headers.get("Authorization", "").removeprefix("Bearer ")
+    local = find_local_access(address)
+    url = endpoint.url
+    if local is not None and local.public_url:
+        own = _create_proxy_token(addresses) if token == local.token else token
+        if own:
+            url, token = local.public_url, own
+    click.echo(f"{url}/#/login?token={token}" if token else f"{url}/")
+    if token:
+        note("whoever has this link may do what you may; the console forgets it with its tab")
+    else:
+        note("no credential was found for this node: the console asks for a token, if the node wants one")
+
+
+def _first_reachable(addresses: list[str]) -> str:
+    """The first address with a node behind it; a refusal is an answer too. Raises Unreachable when there is none."""
+    for address in addresses:
+        try:
+            call_node([address], Client.status, retry=FAIL_FAST)
+        except (ApiError, Untrusted):  # a browser may trust what this command does not
+            return address
+        except Unreachable:
+            continue
+        return address
+    raise Unreachable(f"no node answers at {' and '.join(addresses)}")
+
+
+def _create_proxy_token(addresses: list[str]) -> str:
+    """A token of the cluster: the proxy asks now this node and now that, and each has a local credential of its own.
+    "" while none can be made: then the way leads to this node alone."""
+    name = f"console of {user_at_host()}"[:100]  # as long as names may be
+
+    async def renew(client: Client) -> ApiToken:
+        now = datetime.now(UTC)
+        for old in await client.access.tokens():  # else they stay in the list until it is full
+            if old.name == name and datetime.fromisoformat(old.expires_at) <= now:
+                await client.access.revoke_token(old.id)
+        return await client.access.create_token(name, role="admin", tenant="*", ttl_s=PROXY_TOKEN_S)
+
+    try:
+        made = call_node(addresses, renew, retry=WAIT_FOR_DIAGNOSIS)
+    except (ApiError, WaitsForAgreement) as error:
+        why = error.detail if isinstance(error, ApiError) else pending_approval_text(error)
+        note(
+            f"no token for the way through the proxy can be made now, so this leads to the node itself: {why}"
+        )
+        return ""
+    assert made.text is not None
+    hours = f"{PROXY_TOKEN_S / 3600:g} hours"
+    note(f"it is good for {hours}; take it back with: thaiyyal-node access revoke {made.id}")
+    return made.text
+
+
+def user_at_host() -> str:
+    """Who runs this command here: user@host."""
+    try:
+        return f"{getpass.getuser()}@{socket.gethostname()}"[:200]
+    except (KeyError, OSError):  # a user without a name
+        return socket.gethostname()[:200]

@@ -1,0 +1,403 @@
+"""Steps that failed for good and wait: `list`, `groups`, `show`, `redrive`, `resolve`, `purge`, `export`.
+
+A step waits as a dead letter when its policy says `on_exhausted: dead_letter`, and with its whole execution when it
+says `pause`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_value
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, DurationParam, confirm, json_option, node_option, yes_option
+from cli.common.read_options import why_option
+from cli.executions.batch_changes import change_each, report_unchanged
+from cli.executions.write_advice import redrive_warning, warn_first, write_lines
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import (
+    age_text,
+    note,
+    out_console,
+    print_json,
+    print_json_line,
+    print_table,
+    status_text,
+    strip_control_chars,
+    value_text,
+)
+from thaiyyal.api.dead_letters import DeadLetter, DeadLetterBulkResult, DeadLetterGroup
+from thaiyyal.client import Client, Execution
+
+SECTION = "Decide about failures"
+ORDER = 10
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+_FILTERS: Final = (
+    ("queue", "queue", "NAME", "Only those of this queue."),
+    ("workflow", "workflow", "ID", "Only those of this workflow."),
+    ("step", "step", "ID", "Only those of this step."),
+    ("code", "code", "CODE", "Only those with this error code."),
+    ("group", "fingerprint", "FINGERPRINT", "Only those of this group."),
+    ("tenant", "tenant", "NAME", "Only those of this tenant."),
+    ("execution", "execution", "ID", "Only those of this execution."),
+)
+
+
+def filter_options(command: Command) -> Command:
+    """The options that say which letters; they arrive as `**filters`."""
+    command = click.option("--up-to", metavar="ID", help="Only this one and earlier ones.")(command)
+    command = click.option(
+        "--newer-than", "newer_than_s", type=DurationParam(), help="Waiting no longer than this."
+    )(command)
+    command = click.option(
+        "--older-than", "older_than_s", type=DurationParam(), help="Waiting for so long: 90s, 5m, 2h, 1d."
+    )(command)
+    command = click.option(
+        "--kind", type=click.Choice(["dead_letter", "pause"]), help="Only those of this kind."
+    )(command)
+    for option, name, metavar, text in reversed(_FILTERS):
+        command = click.option(f"--{option}", name, metavar=metavar, help=text)(command)
+    return command
+
+
+def _active_filters(filters: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in filters.items() if value is not None}
+
+
+command = CommandGroup()
+
+
+@command.command("list")
+@filter_options
+@click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
+@click.option("--cursor", help="Continue a list; the page before printed it.")
+@why_option
+@node_option
+@json_option
+def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool, **filters: Any) -> None:
+    """List dead letters, newest first."""
+    letters, more = call_node(
+        addresses,
+        lambda client: client.dead_letters.list(limit=limit, cursor=cursor, **_active_filters(filters)),
+    )
+    if as_json:
+        print_json({"dead_letters": [dict(letter.raw) for letter in letters], "cursor": more})
+        return
+    if not letters:
+        note("no dead letters" + (" match" if _active_filters(filters) or cursor else ""))
+        return
+    _print_dead_letters(letters)
+    if more:
+        note(f"more: {repeat_command_with('--cursor', more)}")
+
+
+def _print_dead_letters(letters: tuple[DeadLetter, ...]) -> None:
+    print_table(
+        ("ID", "SINCE", "QUEUE", "WORKFLOW", "STEP", "TRIES", "GROUP", "EXECUTION", "CODE", "ERROR"),
+        [
+            (
+                letter.id,
+                age_text(letter.time),
+                letter.queue,
+                letter.workflow_id,
+                _step(letter),
+                letter.attempts,
+                letter.fingerprint,
+                letter.execution_id,
+                letter.error["code"],
+                letter.error["message"],
+            )
+            for letter in letters
+        ],
+        drops=("TRIES", "QUEUE", "GROUP", "EXECUTION", "SINCE"),
+    )
+    if in_doubt := [letter.id for letter in letters if letter.in_doubt]:
+        note(f"in doubt, and may have taken effect: {', '.join(in_doubt)}")
+        note(f"details: thaiyyal-node dead-letters show {in_doubt[0]}")
+
+
+def _step(letter: DeadLetter) -> str:
+    location: str = letter.error.get("place") or letter.step + "".join(f"[{index}]" for index in letter.path)
+    return location
+
+
+@command.command("groups")
+@filter_options
+@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@why_option
+@node_option
+@json_option
+def groups_command(limit: int, addresses: list[str], as_json: bool, **filters: Any) -> None:
+    """Group dead letters whose failures are alike: same workflow, step, code, and text but for numbers and ids."""
+    groups: tuple[DeadLetterGroup, ...] = call_node(
+        addresses, lambda client: client.dead_letters.groups(limit=limit, **_active_filters(filters))
+    )
+    if as_json:
+        names = DeadLetterGroup.__dataclass_fields__
+        print_json({"groups": [{name: getattr(group, name) for name in names} for group in groups]})
+        return
+    if not groups:
+        note("no dead letters" + (" match" if _active_filters(filters) else ""))
+        return
+    print_table(
+        ("COUNT", "GROUP", "WORKFLOW", "STEP", "FIRST", "LAST", "NEWEST", "CODE", "ERROR"),
+        [
+            (
+                group.count,
+                group.fingerprint,
+                group.workflow_id,
+                group.step,
+                age_text(group.first_at),
+                age_text(group.last_at),
+                group.sample,
+                group.code,
+                group.message,
+            )
+            for group in groups
+        ],
+        drops=("FIRST", "LAST", "NEWEST"),
+    )
+    note("one group: thaiyyal-node dead-letters list --group FINGERPRINT")
+
+
+@command.command("show")
+@click.argument("letter_id", metavar="ID")
+@why_option
+@node_option
+@json_option
+def show_command(letter_id: str, addresses: list[str], as_json: bool) -> None:
+    """Show a dead letter with its errors, its input, its in-doubt writes and the writes that a redrive would send."""
+    letter = call_node(addresses, lambda client: client.dead_letters.get(letter_id, inputs=True))
+    if as_json:
+        print_json(dict(letter.raw))
+        return
+    rows = [
+        ("kind", letter.kind),
+        ("execution", letter.execution_id),
+        (
+            "workflow",
+            letter.workflow_id + (f" version {letter.workflow_version}" if letter.workflow_version else ""),
+        ),
+        ("step", f"{_step(letter)} ({letter.step_type})"),
+        ("queue", letter.queue),
+        ("tenant", letter.tenant),
+        ("waits since", f"{letter.time} ({age_text(letter.time)})"),
+        ("is purged", letter.expires_at or "never"),
+        ("attempts", f"{letter.attempts}, generation {letter.generation} of the idempotency key"),
+        ("group", letter.fingerprint),
+        ("error", f"{letter.error['code']}: {letter.error['message']}"),
+    ]
+    if letter.error.get("item"):
+        rows.append(("item", letter.error["item"]))
+    rows += [(f"attempt {e['attempt']}", f"{e['time']}  {e['code']}: {e['message']}") for e in letter.errors]
+    rows += [(f"gets {step}", value_text(value, width=200)) for step, value in (letter.inputs or {}).items()]
+    if letter.item is not None:
+        rows.append(("loop", value_text(letter.item, width=200)))
+    if letter.input_fixed_because:
+        rows.append(("no edited input", letter.input_fixed_because))
+    if letter.value_refused_because:
+        rows.append(("no value", letter.value_refused_because))
+    out_console().print(letter.id, style="bold")
+    for name, text in rows:
+        click.echo(f"{name:<16} {strip_control_chars(text)}")
+    if letter.in_doubt and not any(write.in_doubt for write in letter.writes):
+        click.echo(f"in doubt: {strip_control_chars(_step(letter))} may have taken effect")
+    for line in write_lines(letter.writes, letter.execution_id, verb="redrive"):
+        click.echo(line)
+    note(f"to run it again: thaiyyal-node dead-letters redrive {letter.id}")
+    if not letter.value_refused_because:
+        note(f"to supply its result: thaiyyal-node dead-letters resolve {letter.id} --value JSON")
+
+
+_ids = click.argument("letter_ids", metavar="[ID]...", nargs=-1)
+_all_option = click.option("--all", "everything", is_flag=True, help="Every dead letter there is.")
+_dry_run_option = click.option("--dry-run", is_flag=True, help="Say how many, show some, and do nothing.")
+
+
+@command.command("redrive")
+@_ids
+@click.option(
+    "--input", "edited", metavar="JSON", help="For one ID: what its step gets; @FILE, - for standard input."
+)
+@filter_options
+@_all_option
+@_dry_run_option
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def redrive_command(
+    letter_ids: tuple[str, ...],
+    edited: str | None,
+    everything: bool,
+    dry_run: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+    **filters: Any,
+) -> None:
+    """Try steps again: those named, or all that match.
+
+    The attempt count is reset. A write that is in doubt keeps its idempotency key, and a refused write gets a new one.
+    With --input, the key is always new, so the command warns first if a write may then take effect twice.
+    """
+    options: dict[str, Any] = {}
+    if edited is not None:
+        if len(letter_ids) != 1:
+            raise click.UsageError("--input goes with exactly one ID")
+        options["input"] = json_value(edited, "--input")
+    _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
+
+    async def check(client: Client) -> str:
+        return redrive_warning(await client.dead_letters.get(letter_ids[0]))
+
+    if edited is not None:
+        warn_first(addresses, check, yes=yes)
+    if letter_ids:
+        _change_each(
+            addresses, letter_ids, lambda client, id: client.dead_letters.redrive(id, **options), as_json
+        )
+        return
+    _change_all(
+        addresses, "redrive", filters, everything=everything, dry_run=dry_run, yes=yes, as_json=as_json
+    )
+
+
+@command.command("resolve")
+@click.argument("letter_id", metavar="ID")
+@click.option(
+    "--value", "text", metavar="JSON", required=True, help="The result; @FILE, - for standard input."
+)
+@change_request_options
+@node_option
+@json_option
+def resolve_command(letter_id: str, text: str, addresses: list[str], as_json: bool) -> None:
+    """Supply the result of a step instead of running it again, such as an in-doubt write that took effect."""
+    value = json_value(text, "--value")
+    _change_each(addresses, (letter_id,), lambda client, id: client.dead_letters.resolve(id, value), as_json)
+
+
+@command.command("purge")
+@_ids
+@filter_options
+@_all_option
+@_dry_run_option
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def purge_command(
+    letter_ids: tuple[str, ...],
+    everything: bool,
+    dry_run: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+    **filters: Any,
+) -> None:
+    """Let steps fail after all: those named, or all that match. Their executions end with the errors of the steps."""
+    _check_selection(letter_ids, filters, everything=everything, dry_run=dry_run)
+    if letter_ids:
+        _change_each(addresses, letter_ids, lambda client, id: client.dead_letters.purge(id), as_json)
+        return
+    _change_all(addresses, "purge", filters, everything=everything, dry_run=dry_run, yes=yes, as_json=as_json)
+
+
+@command.command("export")
+@filter_options
+@click.option("--inputs", is_flag=True, help="With what the steps get.")
+@why_option
+@node_option
+def export_command(inputs: bool, addresses: list[str], **filters: Any) -> None:
+    """Print every one that matches as a line of JSON, newest first."""
+
+    async def request(client: Client) -> int:
+        count = 0
+        async for letter in client.dead_letters.export(inputs=inputs, **_active_filters(filters)):
+            print_json_line(letter.raw)
+            count += 1
+        return count
+
+    note(f"{call_node(addresses, request)} dead letters")
+
+
+def _check_selection(
+    letter_ids: tuple[str, ...], filters: dict[str, Any], *, everything: bool, dry_run: bool
+) -> None:
+    named = _active_filters(filters).keys() - {"up_to"}
+    if letter_ids and (named or everything or dry_run):
+        raise click.UsageError("give either IDs, or options that say which")
+    if not letter_ids and not named and not everything and not dry_run:
+        raise click.UsageError("say which: IDs, --queue, --group …, or --all")
+
+
+def _change_each(
+    addresses: list[str], letter_ids: tuple[str, ...], change: Callable[[Client, str], Any], as_json: bool
+) -> None:
+    outcomes = change_each(addresses, letter_ids, change)
+    for id, outcome in outcomes:
+        if not isinstance(outcome, Execution):
+            continue
+        if as_json:
+            print_json(dict(outcome.raw))
+        else:
+            out_console().print(id, outcome.id, status_text(outcome.status))
+    report_unchanged(outcomes)
+
+
+def _change_all(
+    addresses: list[str],
+    action: str,
+    filters: dict[str, Any],
+    *,
+    everything: bool,
+    dry_run: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
+    given = _active_filters(filters)
+
+    def change(client: Client) -> Callable[..., Any]:
+        return client.dead_letters.redrive_all if action == "redrive" else client.dead_letters.purge_all
+
+    async def preview(client: Client) -> DeadLetterBulkResult:
+        found: DeadLetterBulkResult = await change(client)(all=everything, dry_run=True, **given)
+        return found
+
+    found = call_node(addresses, preview)
+    if dry_run:
+        if as_json:
+            print_json(
+                {
+                    "matched": found.matched,
+                    "up_to": found.up_to,
+                    "sample": [dict(letter.raw) for letter in found.sample],
+                }
+            )
+            return
+        out_console().print(f"{found.matched} would be {_DONE[action]}, up to {found.up_to}")
+        if found.sample:
+            _print_dead_letters(found.sample)
+        return
+    if found.matched:
+        confirm(f"{action} {found.matched} dead letters?".capitalize(), yes)
+        given["up_to"] = found.up_to
+
+        async def request(client: Client) -> DeadLetterBulkResult:
+            changed: DeadLetterBulkResult = await change(client)(all=everything, **given)
+            return changed
+
+        found = call_node(addresses, request)
+    if as_json:
+        print_json({"matched": found.matched, "done": found.done, "up_to": found.up_to})
+    else:
+        out_console().print(f"{found.done} of {found.matched} {_DONE[action]}")
+
+
+_DONE: Final = {"redrive": "redriven", "purge": "purged"}

@@ -1,0 +1,156 @@
+"""Bundles that are sealed for people, in the format of `age`. pyrage does it; it comes with `thaiyyal-node[debug]`.
+
+What may be a secret key is in no message.
+"""
+
+from __future__ import annotations
+
+import binascii
+import os
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from cli.common import exits
+from cli.common.files import read_bytes, text_of
+
+recipients_max: Final = 100
+_KEYS_BYTES_MAX: Final = 1024 * 1024
+_HEAD_BYTES_MAX: Final = 128 * 1024  # a key of RSA takes 700 of them
+_BINARY: Final = b"age-encryption.org/"
+_ARMOR: Final = b"-----BEGIN AGE ENCRYPTED FILE-----"
+_ARMOR_END: Final = b"-----END AGE ENCRYPTED FILE-----"
+_BOM: Final = b"\xef\xbb\xbf"
+_AGE_SECRET_PREFIX: Final = "AGE-SECRET-KEY-"
+_PUBLIC_KEY_HINT: Final = "a public key is `age1…` as `age-keygen` prints it, `ssh-ed25519 …` or `ssh-rsa …`"
+
+
+class BundleDecryptionError(Exception):
+    """The text says why, and what to do."""
+
+
+def is_age_encrypted(content: bytes) -> bool:
+    """By `age`, as bytes or as text."""
+    return content[:1024].removeprefix(_BOM).lstrip().startswith((_BINARY, _ARMOR))
+
+
+def parse_recipients(given: Sequence[str]) -> list[Any]:
+    """Each is a public key, or a file with one on each line. Ends the command for what is none."""
+    recipients = [_recipient(key, where) for text in given for key, where in _public_keys(text)]
+    if len(recipients) > recipients_max:
+        raise exits.Stop(f"--for: more than {recipients_max} keys (recipients_max)", exits.USAGE)
+    return recipients
+
+
+def encrypt_bundle(content: bytes, recipients: Sequence[Any]) -> bytes:
+    """Each of them opens it, and nobody else."""
+    pyrage = _pyrage("--for")
+    try:
+        return bytes(pyrage.encrypt(content, list(recipients)))
+    except pyrage.EncryptError as error:
+        raise exits.Stop(f"--for: it cannot be sealed for these keys: {error}", exits.USAGE) from None
+
+
+def decrypt_bundle(content: bytes, identities: Sequence[str]) -> bytes:
+    """`identities`: files of secret keys. Raises StaysSealed; ends the command for a file that has no key."""
+    content = content.removeprefix(_BOM).lstrip()
+    is_armored = content.startswith(_ARMOR)
+    head = _head_of_armored(content) if is_armored else content[:_HEAD_BYTES_MAX]
+    if b"\n-> scrypt " in head[:100]:
+        raise BundleDecryptionError(
+            "it is sealed by a passphrase: open it with `age -d -o OPEN.tnx FILE` first"
+        )
+    if not identities:
+        raise BundleDecryptionError("it is sealed: give the file of your secret key, by --identity FILE")
+    if b"\n--- " not in head or head.partition(b"\n--- ")[0].count(b"\n-> ") > recipients_max + 1:
+        raise BundleDecryptionError(
+            f"its seal is damaged, or is for more than {recipients_max} keys (recipients_max)"
+        )
+    pyrage = _pyrage("a sealed bundle")
+    keys = [key for path in identities for key in _secret_keys(path)]
+    try:
+        return bytes(pyrage.decrypt(content.rstrip() + b"\n" if is_armored else content, keys))
+    except (pyrage.DecryptError, OSError) as error:
+        if "No matching keys" in str(error):
+            raise BundleDecryptionError(
+                "it is sealed for somebody else: no key of --identity opens it"
+            ) from None
+        raise BundleDecryptionError(
+            "it is cut short or was changed since it was sealed: have it sent again"
+        ) from None
+
+
+def _head_of_armored(content: bytes) -> bytes:
+    digits = b"".join(content[len(_ARMOR) : _HEAD_BYTES_MAX * 2].partition(_ARMOR_END)[0].split())
+    try:
+        return binascii.a2b_base64(digits[: len(digits) // 4 * 4])
+    except binascii.Error:
+        return b""
+
+
+def _public_keys(text: str) -> Iterator[tuple[str, str]]:
+    """(a key, where it stands)."""
+    if (
+        text.strip().upper().startswith(_AGE_SECRET_PREFIX)
+        or "PRIVATE KEY" in text
+        or not os.path.exists(text)
+    ):
+        yield text.strip(), "--for"
+        return
+    lines = list(_lines_of(text))
+    if not lines:
+        raise exits.Stop(f"--for {text}: this file has no key; {_PUBLIC_KEY_HINT}", exits.USAGE)
+    for number, line in lines:
+        yield line, f"--for {text}, line {number}"
+
+
+def _recipient(key: str, where: str) -> Any:
+    pyrage = _pyrage("--for")
+    if _AGE_SECRET_PREFIX in key.upper() or "PRIVATE KEY" in key:
+        problem = "this is a secret key; give its public one, which `age-keygen -y` or `ssh-keygen -y` prints"
+        raise exits.Stop(f"{where}: {problem}", exits.USAGE)
+    try:
+        return (pyrage.ssh if key.startswith("ssh-") else pyrage.x25519).Recipient.from_str(key)
+    except pyrage.RecipientError:
+        if key.startswith(("age1", "ssh-ed25519 ", "ssh-rsa ")):
+            problem = f"{ascii(key[:24])[1:-1]}… is cut short or mistyped, or of a kind that needs a plugin"
+        else:
+            problem = "this is no public key, and no file of such"
+        raise exits.Stop(f"{where}: {problem}; {_PUBLIC_KEY_HINT}", exits.USAGE) from None
+
+
+def _secret_keys(path: str) -> list[Any]:
+    pyrage = _pyrage("--identity")
+    if _AGE_SECRET_PREFIX in path.upper() or "PRIVATE KEY" in path:
+        raise exits.Stop("--identity takes the name of a file, and not the secret key itself", exits.USAGE)
+    lines = list(_lines_of(path))
+    by_age = "open the bundle with `age -d -i KEY -o OPEN.tnx FILE` first"
+    try:
+        if lines and "PRIVATE KEY" in lines[0][1]:
+            return [pyrage.ssh.Identity.from_buffer("".join(f"{line}\n" for _, line in lines).encode())]
+        if keys := [line for _, line in lines if line.startswith(_AGE_SECRET_PREFIX)]:
+            return [*map(pyrage.x25519.Identity.from_str, keys)]
+    except pyrage.IdentityError:
+        problem = f"its key is damaged, has a passphrase or is of another kind; for these {by_age}"
+        raise exits.Stop(f"--identity {path}: {problem}", exits.USAGE) from None
+    problem = f"this file has no secret key, which is `{_AGE_SECRET_PREFIX}1…` or a private key of SSH"
+    if any(line.startswith("AGE-PLUGIN-") for _, line in lines):
+        problem = f"its key needs a plugin: {by_age}"
+    raise exits.Stop(f"--identity {path}: {problem}", exits.USAGE)
+
+
+def _lines_of(path: str) -> Iterator[tuple[int, str]]:
+    content = read_bytes(path, _KEYS_BYTES_MAX)
+    if is_age_encrypted(content):
+        raise exits.Stop(f"{path} is sealed itself: give what `age -d {path}` prints", exits.USAGE)
+    for number, line in enumerate(text_of(path, content).splitlines(), 1):
+        if (line := line.strip()) and not line.startswith("#"):
+            yield number, line
+
+
+def _pyrage(what: str) -> Any:
+    try:
+        import pyrage
+    except ImportError:
+        how = "thaiyyal-node python -m pip install 'thaiyyal-node[debug]'"
+        raise exits.Stop(f"{what} needs the package pyrage: {how}", exits.USAGE) from None
+    return pyrage

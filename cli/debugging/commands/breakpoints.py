@@ -1,0 +1,247 @@
+"""Hold live executions before a step: `add`, `list`, `show`, `extend`, `remove`, `continue`.
+
+A breakpoint ends after its time, and holds only so many executions at once. What it holds is looked at with
+`thaiyyal-node debug ID`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_value
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, DurationParam, json_option, node_option, yes_option
+from cli.common.read_options import why_option
+from cli.debugging.paused_steps import clock_text
+from cli.debugging.time_travel.formatting import caret_lines, escape_unprintable, format_step
+from cli.executions.batch_changes import by_option, reason_option, show_changed
+from cli.executions.forks import iteration_option
+from cli.executions.write_advice import breakpoint_warning, warn_first
+from cli.ui.output import note, out_console, print_json, print_table
+from thaiyyal.api.debugging.breakpoints import Breakpoint
+from thaiyyal.client import ApiError
+
+SECTION = "Look at executions"
+ORDER = 67
+
+command = CommandGroup()
+
+_id_argument = click.argument("breakpoint_id", metavar="ID")
+
+
+@command.command("add")
+@click.argument("workflow_id", metavar="WORKFLOW")
+@click.argument("step")
+@click.option("--when", metavar="EXPR", help="Only where this holds, as the step would see it.")
+@click.option("--for", "for_s", type=DurationParam(days_max=1), help="It ends after so long.  [default: 1h]")
+@click.option(
+    "--most",
+    metavar="N",
+    type=click.IntRange(1),
+    help="It holds so many at once; others pass.  [default: 10]",
+)
+@why_option
+@change_request_options
+@node_option
+@json_option
+def add_command(
+    workflow_id: str,
+    step: str,
+    when: str | None,
+    for_s: float | None,
+    most: int | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Hold executions of a workflow before one of its steps."""
+    if "@" in workflow_id:
+        raise click.UsageError("a breakpoint is for all versions of a workflow: name it without @")
+    if when is not None and not when.strip():
+        raise click.UsageError("--when is empty: leave it out to hold every execution")
+    try:
+        point = call_node(
+            addresses,
+            lambda client: client.breakpoints.add(workflow_id, step, when=when, for_s=for_s, most=most),
+        )
+    except ApiError as error:
+        if when is None or error.position is None:
+            raise
+        message = escape_unprintable(error.detail.removeprefix("when: "))
+        lines = [f"--when: {message}", *caret_lines(when, error.position, None)]
+        raise exits.Stop("\n".join(lines), exits.REFUSED) from None
+    _print_breakpoint(point, as_json=as_json)
+    if not as_json:
+        note(f"what it holds: thaiyyal-node breakpoints show {point.id}")
+
+
+@command.command("list")
+@click.option("--workflow", "workflow_id", metavar="ID", help="Only those of this workflow.")
+@why_option
+@node_option
+@json_option
+def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
+    """List the breakpoints that have not ended."""
+    points = call_node(addresses, lambda client: client.breakpoints.list(workflow_id=workflow_id))
+    if as_json:
+        print_json({"breakpoints": [dict(point.raw) for point in points]})
+    elif not points:
+        note("no breakpoints; set one: thaiyyal-node breakpoints add WORKFLOW STEP")
+    else:
+        print_table(
+            ("ID", "WORKFLOW", "STEP", "HOLDS", "UNTIL", "BY", "DETAIL"),
+            [
+                (
+                    point.id,
+                    point.workflow_id,
+                    point.step,
+                    _occupancy_text(point),
+                    clock_text(point.expires_at),
+                    point.created_by,
+                    _condition(point),
+                )
+                for point in points
+            ],
+            drops=("BY",),
+        )
+
+
+@command.command("show")
+@_id_argument
+@why_option
+@node_option
+@json_option
+def show_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
+    """Show one, and what it holds."""
+    point = call_node(addresses, lambda client: client.breakpoints.get(breakpoint_id))
+    if as_json:
+        print_json(dict(point.raw))
+        return
+    rows = [
+        ("workflow", point.workflow_id),
+        ("before", point.step),
+        ("when", point.when or "always"),
+        *([("problem", f"{point.problem}; where it fails it holds nothing")] if point.problem else []),
+        ("set", clock_text(point.created_at) + (f" by {point.created_by}" if point.created_by else "")),
+        ("until", clock_text(point.expires_at)),
+        ("holds", _occupancy_text(point)),
+    ]
+    rows += [
+        ("", f"{each.execution_id}  {format_step(each.step, each.path)}  since {clock_text(each.since)}")
+        for each in point.held
+    ]
+    out_console().print(point.id, style="bold")
+    for name, text in rows:
+        click.echo(f"{name:<10}{escape_unprintable(text)}")
+    if point.held:
+        note(f"look at one: thaiyyal-node debug {point.held[0].execution_id}")
+        note(f"let it go on: thaiyyal-node breakpoints continue {point.held[0].execution_id}")
+
+
+@command.command("extend")
+@_id_argument
+@click.option(
+    "--for", "for_s", type=DurationParam(days_max=1), required=True, help="It ends so long from now."
+)
+@why_option
+@change_request_options
+@node_option
+@json_option
+def extend_command(breakpoint_id: str, for_s: float, addresses: list[str], as_json: bool) -> None:
+    """Give one more time, up to a day after it was set."""
+    _print_breakpoint(
+        call_node(addresses, lambda client: client.breakpoints.extend(breakpoint_id, for_s=for_s)),
+        as_json=as_json,
+    )
+
+
+@command.command("remove")
+@_id_argument
+@change_request_options
+@node_option
+@json_option
+def remove_command(breakpoint_id: str, addresses: list[str], as_json: bool) -> None:
+    """Remove one; what it holds goes on."""
+    point = call_node(addresses, lambda client: client.breakpoints.remove(breakpoint_id))
+    if as_json:
+        print_json(dict(point.raw))
+        return
+    count = _paused_count(point)
+    resumed_text = (
+        "it held nothing"
+        if not count
+        else "1 execution goes on"
+        if count == 1
+        else f"{count} executions go on"
+    )
+    note(f"the breakpoint {point.id} is removed; {resumed_text}")
+
+
+@command.command("continue")
+@click.argument("execution_id", metavar="EXECUTION")
+@click.argument("step", required=False)
+@iteration_option("Of a STEP inside loops: only this round.")
+@click.option("--input", "edited", metavar="JSON", help="What the step gets; @FILE, - for standard input.")
+@yes_option
+@reason_option
+@by_option
+@change_request_options
+@node_option
+@json_option
+def continue_command(
+    execution_id: str,
+    step: str | None,
+    path: tuple[int, ...] | None,
+    edited: str | None,
+    yes: bool,
+    reason: str,
+    by: str,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Let the held steps of an execution run, or one of them.
+
+    With --input, a write gets a new idempotency key, so the command warns first if it may then take effect twice.
+    """
+    if path is not None and step is None:
+        raise click.UsageError("--path is that of a step: say which")
+    options: dict[str, Any] = {} if edited is None else {"input": json_value(edited, "--input")}
+    if edited is not None:
+        warn_first(addresses, partial(breakpoint_warning, execution_id, step, path), yes=yes)
+    execution = call_node(
+        addresses,
+        lambda client: client.breakpoints.go_on(
+            execution_id, step=step, path=path, reason=reason, by=by, **options
+        ),
+    )
+    show_changed([(execution.id, execution)], as_json=as_json)
+
+
+def _print_breakpoint(point: Breakpoint, *, as_json: bool) -> None:
+    if as_json:
+        print_json(dict(point.raw))
+        return
+    when = f" when {point.when}" if point.when else ""
+    click.echo(
+        escape_unprintable(
+            f"{point.id} holds {point.workflow_id} before {point.step}{when}: "
+            f"at most {point.most} at once, until {clock_text(point.expires_at)}"
+        )
+    )
+
+
+def _paused_count(point: Breakpoint) -> int:
+    return len({each.execution_id for each in point.held})
+
+
+def _occupancy_text(point: Breakpoint) -> str:
+    return f"{_paused_count(point)} of {point.most}"
+
+
+def _condition(point: Breakpoint) -> str:
+    when = f"when {point.when}" if point.when else ""
+    return escape_unprintable(f"{when}; it has failed: {point.problem}" if point.problem else when)

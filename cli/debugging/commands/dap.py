@@ -1,0 +1,44 @@
+"""Let an editor step through executions, by the Debug Adapter Protocol.
+
+An editor starts this, and talks to it on standard input and output. `launch` replays an execution or a bundle, forwards
+and backwards; `attach` holds live executions at breakpoints while the session lasts. See docs/editor.md.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+
+import click
+
+from cli.common import exits
+from cli.common.options import node_option
+
+SECTION = "Look at executions"
+ORDER = 68
+
+
+@click.command()
+@node_option
+def command(addresses: list[str]) -> None:
+    from cli.debugging.dap.adapter_defaults import AdapterDefaults
+    from cli.debugging.dap.session import DapSession
+
+    if sys.stdin.isatty():
+        raise exits.Stop(
+            "an editor starts this (docs/editor.md); on a terminal use `thaiyyal-node debug`", exits.USAGE
+        )
+    # From here on nothing else can read the editor's messages, or print between ours.
+    incoming, outgoing = os.fdopen(os.dup(0), "rb"), os.fdopen(os.dup(1), "wb")
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    os.dup2(2, 1)
+
+    async def serve() -> str:
+        session = DapSession(incoming, outgoing, AdapterDefaults(addresses, os.getcwd()))
+        session.install_signal_handlers()
+        return await session.run()
+
+    if garbled := asyncio.run(serve()):
+        raise exits.Stop(garbled, exits.USAGE)

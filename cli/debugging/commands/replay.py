@@ -1,0 +1,96 @@
+"""Try a change on recorded executions: what it would have done, with nothing sent.
+
+Steps that compute run here, with today's definition and code and without a network. Steps that read, write or wait
+are answered from the recording, as long as they ask the same. A file of `debug --export` needs no node.
+
+\b
+  thaiyyal-node replay --workflow order --last 1000 --with order.json
+  thaiyyal-node replay tests/*.tnx --with order.json --load mysteps
+
+Exit status 1 when something differs, when a replay has failed, and when there was nothing to try the change on.
+"""
+
+from __future__ import annotations
+
+from typing import Any, get_args
+
+import click
+
+from cli.audit.time_options import since_option, until_option
+from cli.common.approval_options import change_request_options
+from cli.common.options import DurationParam, complete_file_path, json_option, node_option, parse_pairs
+from cli.common.read_options import why_option
+from cli.debugging.bundle_files import identity_option
+from cli.debugging.replay.batch import replay_all
+from cli.debugging.replay.options import DEFAULT_LAST, ReplayOptions
+from node.features.debugging.replay.runners.limits import replay_s_max
+from thaiyyal.client import Status
+
+SECTION = "Look at executions"
+ORDER = 66
+
+
+@click.command()
+@click.argument("targets", metavar="[ID|FILE.tnx]...", nargs=-1, shell_complete=complete_file_path)
+@click.option(
+    "--with",
+    "definition",
+    metavar="WORKFLOW.json",
+    shell_complete=complete_file_path,
+    help="The changed workflow, JSON or YAML; without it, each runs as it was defined.",
+)
+@click.option(
+    "--child",
+    "children",
+    metavar="[ID=]WORKFLOW.json",
+    multiple=True,
+    help="A changed workflow that they start as a child.",
+)
+@click.option("--load", "modules", metavar="MODULE", multiple=True, help="Step types of your own.")
+@click.option(
+    "--answer",
+    "answers",
+    metavar="STEP=VALUE|STEP=@FILE",
+    multiple=True,
+    callback=parse_pairs,
+    help="The result of a step that is new or asks otherwise; in one round 'risk[2]=VALUE'.",
+)
+@click.option(
+    "--workflow",
+    metavar="ID",
+    help="Executions of this workflow: order, order@4. By default that of --with.",
+)
+@click.option(
+    "--last",
+    metavar="N",
+    type=click.IntRange(1),
+    help=f"Replay the newest N finished executions.  [default: {DEFAULT_LAST}]",
+)
+@click.option(
+    "--status", metavar="STATUS", type=click.Choice(get_args(Status)), help="Only with this status."
+)
+@click.option("--tag", metavar="NAME=VALUE", help="Only with this tag.")
+@since_option
+@until_option
+@click.option("--unfinished", is_flag=True, help="Include unfinished executions, up to their current state.")
+@click.option("--trials", is_flag=True, help="Also trials.")
+@click.option(
+    "--jobs", metavar="N", type=click.IntRange(1, 1024), help="Processes at most.  [default: one a core]"
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=DurationParam(days_max=1),
+    default=f"{replay_s_max:g}s",
+    show_default=True,
+    help="For the replay of one execution.",
+)
+@click.option("--logs", is_flag=True, help="Show what Python steps print and log.")
+@identity_option
+@why_option
+@change_request_options
+@node_option
+@json_option
+@click.pass_context
+def command(context: click.Context, /, addresses: list[str], as_json: bool, **given: Any) -> None:
+    context.exit(replay_all(ReplayOptions(**given), addresses, as_json=as_json))

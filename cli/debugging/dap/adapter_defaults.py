@@ -1,0 +1,48 @@
+"""What a configuration may leave to the command's options and its environment: the node, the reason, the folder."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from difflib import get_close_matches
+from typing import TypeVar
+
+from cli.debugging.dap.arguments import AttachArguments, LaunchArguments, as_list
+from cli.debugging.dap.editor import DapRequest, DapRequestError, path_of
+from thaiyyal._transport.connection import normalize_address
+from thaiyyal.client import Client, RetrySettings
+
+C = TypeVar("C", LaunchArguments, AttachArguments)
+
+
+@dataclass(frozen=True)
+class AdapterDefaults:
+    """`folder`: where the adapter was started."""
+
+    addresses: list[str]
+    folder: str
+
+    def configuration(self, request: DapRequest, kind: type[C]) -> C:
+        """The process is in its `cwd` from here on. Editors add fields of their own, so only a name that is nearly one
+        of ours is refused. Raises Refused."""
+        config, names = request.arguments(kind), kind.__struct_encode_fields__
+        for name in sorted(request.raw_arguments.keys() - set(names)):
+            if name == "token":
+                raise DapRequestError(
+                    "a configuration has no `token`: use `thaiyyal-node login`, or THAIYYAL_API_TOKEN"
+                )
+            if near := get_close_matches(name[:100], names, n=1, cutoff=0.8):
+                raise DapRequestError(f"{request.command}: there is no `{name}`; did you mean `{near[0]}`?")
+        if config.cwd:
+            os.chdir(path_of(config.cwd, self.folder))
+        return config
+
+    def client(self, config: LaunchArguments | AttachArguments, retry: RetrySettings | None = None) -> Client:
+        """It finds its token as those of all commands do. Raises Refused."""
+        try:
+            parts = [part for each in as_list(config.node) for part in each.split(",") if part.strip()]
+            return Client(
+                [*map(normalize_address, parts)] or self.addresses, why=config.why or None, retry=retry
+            )
+        except ValueError as error:
+            raise DapRequestError(f"node: {error}") from None

@@ -1,0 +1,92 @@
+"""What the console of an editor is told of a replay."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from cli.debugging.dap.editor import EditorConnection
+from cli.debugging.dap.framing import Message
+from cli.debugging.dap.replay_launcher import DebuggedReplay, ReplayLauncher
+from cli.debugging.dap.variables import preview
+from cli.debugging.time_travel.formatting import format_step
+from node.features.debugging.replay.verdicts import FieldDifference, ReplayDifference
+from node.language.values import from_json
+
+_KINDS: Final = {
+    "effect_in_pure_step": "is declared pure, and is not",
+    "not_repeatable": "gives something else for the same inputs",
+    "asks_otherwise": "would ask otherwise",
+    "asks_anew": "asks what the recording has no answer for",
+    "asks_no_more": "would not ask any more",
+    "signal_unread": "would leave a signal unread",
+    "other_result": "has another result",
+    "stand_ins_decide": "is decided by stand-ins",
+}
+_REQUEST_KINDS: Final = ("asks_otherwise", "asks_anew")
+
+
+def report_start(editor: EditorConnection, launcher: ReplayLauncher, replay: DebuggedReplay) -> None:
+    """What is stepped through."""
+    bundle, workflow = launcher.bundle, replay.workflow_of(launcher.bundle.id)
+    what = f"execution {bundle.id}{f' of {workflow}' if workflow else ''}"
+    if bundle.edited:
+        editor.write_console(f"edited since it was exported: {', '.join(bundle.edited)}", "important")
+    if replay.verdict is None:
+        editor.write_console(
+            f"{what}: its values are stand-ins, so it is stepped along its recording; nothing is replayed"
+        )
+        if launcher.file is not None or launcher.config.answers:
+            editor.write_console("`workflow` and `answers` change nothing in it", "important")
+        return
+    against = "" if launcher.file is None else f" against {launcher.file[0].name}"
+    how = "a network namespace" if launcher.isolation == "namespace" else "an audit hook"
+    editor.write_console(
+        f"{what} is replayed{against}; nothing is sent (functions are kept from the network by {how})"
+    )
+    if replay.verdict.is_partial:
+        editor.write_console("it had not ended: it is replayed as far as it had come")
+    if replay.verdict.not_run:
+        editor.write_console(
+            f"answered from the recording, as `load` has no code for them: {', '.join(replay.verdict.not_run)}"
+        )
+    if bundle.masked:
+        editor.write_console(f"masks stand for what you may not see: {', '.join(bundle.masked)}")
+
+
+def report_verdict(
+    editor: EditorConnection, replay: DebuggedReplay, where: Callable[[ReplayDifference], Message]
+) -> None:
+    """Where it leaves the record, each with its line."""
+    verdict = replay.verdict
+    if verdict is None:
+        return
+    if not verdict.differences:
+        editor.write_console("the replay keeps to the record")
+    for number, each in enumerate(verdict.differences):
+        beginning = "the replay leaves the record at " if number == 0 else "then "
+        editor.write_console(f"{beginning}{difference_text(each, replay)}", **where(each))
+    if verdict.differences_more:
+        editor.write_console(f"and {verdict.differences_more} more differences")
+
+
+def difference_text(difference: ReplayDifference, replay: DebuggedReplay) -> str:
+    """`charge, which would ask otherwise: body.amount 12 → 9.6`."""
+    step, root = format_step(difference.step, difference.path), replay.reader.bundle.id
+    of = "" if difference.execution == root else f" of {difference.workflow_id or 'a child'}"
+    details = [*filter(None, [difference.text]), *map(_field_text, difference.fields)]
+    details += [f"{difference.fields_more} more"] if difference.fields_more else []
+    text = f"{step}{of}, which {_KINDS.get(difference.kind, difference.kind)}"
+    text += f": {', '.join(details)}" if details else ""
+    ends = (difference.execution, difference.step, difference.path) in replay.navigator.ended_branches
+    return text + (
+        "; its branch ends there (`answers` gives it a result)"
+        if ends and difference.kind in _REQUEST_KINDS
+        else ""
+    )
+
+
+def _field_text(field: FieldDifference) -> str:
+    was = "nothing" if field.only == "would_be" else preview(from_json(field.was))
+    would_be = "nothing" if field.only == "was" else preview(from_json(field.would_be))
+    return f"{field.place} {was} → {would_be}".lstrip()

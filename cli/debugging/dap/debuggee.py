@@ -1,0 +1,189 @@
+"""One Python function at one stop of a replay, under debugpy. This runs in a process without a network.
+
+debugpy's server speaks the protocol itself. It gets a Unix socket where it would connect to a port, so none is opened.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dis
+import functools
+import inspect
+import os
+import socket
+import sys
+from collections.abc import Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from cli.debugging.dap.navigation import StopNavigator
+from cli.debugging.dap.stop_inspector import ReplayOverlay, StopInspector
+from cli.debugging.dap.stops import stops_of
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.attempt import ReplayAttempt
+from node.features.debugging.replay.requests import replay_services
+from node.language import codec
+from node.language.errors import StepFailed
+from node.language.loading.loader import load
+from node.language.plan import compile_plan
+from node.language.policies.node_labels import placeholder_step_types
+from node.language.steps.base import Settings, StepType
+from node.language.versions.fingerprint import parse_definition_json
+from node.worker.python_steps.user_steps import current_attempt
+from thaiyyal.step_types import registered
+
+connect_s_max: Final = 60.0
+"""For the editor to begin the session of the function."""
+_LINK: Final = "[link]"  # only a node makes real ones
+
+
+class FunctionEntryPoint(Struct, frozen=True):
+    """Where a function begins, or why nobody can step into it."""
+
+    file: str = ""
+    line: int = 0
+    problem: str = ""
+
+
+class DebuggeeCall(Struct, frozen=True):
+    """`bundle`: with the recording that is stepped through; `listener`: a descriptor of this process."""
+
+    bundle: DebugBundle
+    overlay: ReplayOverlay
+    stop: int
+    listener: int
+
+
+class DebuggeeResult(Struct, frozen=True):
+    """What the function has given, encoded; or what has become of it."""
+
+    value: bytes | None = None
+    problem: str = ""
+
+
+def find(argument: bytes, step_types: Mapping[str, StepType]) -> bytes:
+    """The `Entry` of the step type of this name."""
+    return msgspec.msgpack.encode(_entry(argument.decode()))
+
+
+def run(argument: bytes, step_types: Mapping[str, StepType]) -> bytes:
+    """The `Outcome` of a `Call`. The function begins when the editor has set its breakpoints."""
+    try:
+        outcome = DebuggeeResult(
+            codec.encode(_call_function(msgspec.msgpack.decode(argument, type=DebuggeeCall), step_types))
+        )
+    except StepFailed as error:
+        outcome = DebuggeeResult(problem=f"has failed: {error.text}")
+    except _NoEditor:
+        outcome = DebuggeeResult(
+            problem=f"has not run: the editor has begun no session for it in {connect_s_max:.0f} s"
+        )
+    return msgspec.msgpack.encode(outcome)
+
+
+class _NoEditor(Exception):
+    pass
+
+
+class _Attempt(ReplayAttempt):
+    def report_log(self, stream: str, text: str, fields: Mapping[str, Any], step: str = "") -> None:
+        """To the editor's console, as what it prints."""
+        sys.stdout.write(text + "".join(f"  {name}={value}" for name, value in fields.items()) + "\n")
+
+
+def _entry(name: str) -> FunctionEntryPoint:
+    declared = registered().get(name)
+    if declared is None:
+        return FunctionEntryPoint(
+            problem=f"no module has its type {name}: name one by `load` in the configuration"
+        )
+    if declared.effect != "pure":
+        return FunctionEntryPoint(
+            problem=f"it is declared `{declared.effect}`, and a replay calls only pure functions"
+        )
+    if find_spec("debugpy") is None:
+        return FunctionEntryPoint(problem="that takes debugpy: pip install 'thaiyyal-node[debug]'")
+    function: Any = inspect.unwrap(declared.function)
+    while isinstance(function, functools.partial):
+        function = inspect.unwrap(function.func)
+    code = getattr(function, "__code__", None) or getattr(type(function).__call__, "__code__", None)
+    if code is None or not os.path.isfile(code.co_filename):
+        return FunctionEntryPoint(problem="its function is in no file of Python")
+    instructions = iter(dis.get_instructions(code))
+    next(each for each in instructions if each.opname == "RESUME")  # what comes before has the line of `def`
+    lines = (each.positions.lineno for each in instructions if each.positions is not None)
+    return FunctionEntryPoint(
+        os.path.abspath(code.co_filename), next(filter(None, lines), code.co_firstlineno)
+    )
+
+
+def _call_function(call: DebuggeeCall, step_types: Mapping[str, StepType]) -> Any:
+    reader = BundleRecordingReader(call.bundle)
+    navigator = StopNavigator(stops_of(reader, call.bundle.id))
+    stop = navigator.stops[call.stop]
+    inspector, payload = StopInspector(reader, navigator, call.overlay, stop), stop.definition.payload
+    settings = Settings(**call.bundle.language.settings)
+    known = {
+        **placeholder_step_types(parse_definition_json(payload)),
+        **reader.plan(payload).definition.step_types,
+        **step_types,
+    }
+    packages = {package.pin: package for package in call.bundle.language.packages}
+    plan = compile_plan(load(payload, registry=known, for_others=True, packages=packages), settings)
+    step = next(each for each in plan.steps if each.id == stop.step)
+    assert step.step_type is not None
+    assert stop.position.run is not None
+    time = inspector.timeline.events[stop.position.seq - 1].time
+    base_services = replay_services(lambda: datetime.fromtimestamp(time, UTC), lambda *_: _LINK)
+    services = replace(base_services, settings=settings, step_types=step_types)
+    arguments = step.step, inspector.inputs(stop.position), inspector.state(stop.position), services
+    current_attempt.set(_Attempt(stop.position.run.task))
+    _wait_for_editor(call.listener)
+    try:
+        value: Any = step.step_type.run(*arguments)
+        return asyncio.run(value) if step.step_type.is_async else value
+    finally:
+        import_module("debugpy").trace_this_thread(False)
+
+
+def _wait_for_editor(descriptor: int) -> None:
+    os.environ["PYDEVD_DISABLE_FILE_VALIDATION"] = "1"  # it warns of frozen modules, which no step is in
+    debugpy = import_module("debugpy")
+    import_module("debugpy.server")
+    with socket.socket(fileno=descriptor) as listener:
+        listener.settimeout(connect_s_max)
+        try:
+            connection, _ = listener.accept()
+        except TimeoutError:
+            raise _NoEditor from None
+    connection.settimeout(None)
+    sys.modules["pydevd"].start_client = lambda *_: connection  # type: ignore[attr-defined]
+    _patch_evaluation(import_module("_pydevd_bundle.pydevd_vars"))
+    debugpy.configure(subProcess=False)
+    debugpy.connect(("relay", 0))
+    debugpy.wait_for_client()
+
+
+def _patch_evaluation(module: Any) -> None:
+    """debugpy leaves one unanswered that ends with no `Exception`, as a denied connection does, and `exit()`."""
+    evaluate = module.evaluate_expression
+
+    def patched(debugger: Any, frame: Any, expression: str, is_exec: bool) -> Any:
+        try:
+            return evaluate(debugger, frame, expression, is_exec)
+        except (Exception, KeyboardInterrupt):
+            raise
+        except BaseException as error:
+            failure = RuntimeError(f"{type(error).__name__}: {error}")
+        if is_exec:  # of a statement it catches the error, of an expression it expects one back
+            raise failure
+        return module.ExceptionOnEvaluate(failure, RuntimeError, None)
+
+    module.evaluate_expression = patched

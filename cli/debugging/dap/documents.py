@@ -1,0 +1,80 @@
+"""The texts in which steps are shown: files of workflows, and recorded definitions that the adapter serves."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cli.common.files import read_workflow_file
+from cli.debugging.dap.arguments import SourceBreakpoint
+from cli.debugging.dap.editor import DapRequestError, EditorConnection
+from cli.debugging.dap.framing import Message
+from cli.debugging.dap.lines import StepLines, field_of
+from node.language.loading.json_positions import TextPosition
+from node.language.loading.source import SourceInvalid, WorkflowSource, read_source
+
+PYTHON_SUFFIXES = (".py", ".pyw")
+
+
+class WorkflowDocument:
+    """One text, as it was read."""
+
+    def __init__(self, source: WorkflowSource, dap_source: Message) -> None:
+        self.source = source
+        self.dap_source = dap_source
+        """As the protocol's `Source`."""
+        self.lines = StepLines(source)
+        id = field_of(source.value, "workflow_id")
+        self.workflow_id = id if isinstance(id, str) else ""
+
+    def location(self, editor: EditorConnection, step: str) -> Message:
+        """`source`, `line` and `column` of a step; of no step: the last line. Without a source for one it lacks."""
+        place = self.lines.place_of(step) if step else self.lines.end
+        return no_location() if place is None else {"source": self.dap_source, **editor.position(place)}
+
+    def step_of(self, editor: EditorConnection, requested: SourceBreakpoint) -> str:
+        """That which was clicked. Raises Refused."""
+        step = self.lines.step_at(*editor.to_one_based(requested.line, requested.column))
+        if step is None:
+            raise DapRequestError("there is no step in this line: click beside one of `nodes`")
+        return step
+
+    def position(self, editor: EditorConnection, step: str) -> dict[str, int]:
+        """Of a step that it has."""
+        return editor.position(self.lines.place_of(step) or TextPosition(1, 1))
+
+
+def no_location() -> Message:
+    """Of a frame without a source."""
+    return {"line": 0, "column": 0}
+
+
+def from_file(editor: EditorConnection, path: Path) -> WorkflowDocument:
+    """Raises Refused, and click.ClickException with the place of what is wrong."""
+    require_regular_file(path)
+    return WorkflowDocument(read_workflow_file(str(path)), editor.source(path))
+
+
+def require_regular_file(path: Path) -> None:
+    """A pipe or a device would be read for ever. Raises Refused."""
+    if not os.path.isfile(path):
+        raise DapRequestError(
+            f"{path}: {'that is no file' if os.path.exists(path) else 'there is no such file'}"
+        )
+
+
+def from_payload(payload: bytes, name: str, reference: int) -> WorkflowDocument | None:
+    """A recorded definition, a field a line. None: it is not kept any more."""
+    try:
+        source = read_source(msgspec.json.format(payload, indent=2).decode() + "\n", "json")
+    except (msgspec.DecodeError, UnicodeDecodeError, SourceInvalid):
+        return None
+    dap_source: dict[str, Any] = {
+        "name": f"{name}.json",
+        "sourceReference": reference,
+        "origin": "as recorded",
+    }
+    return WorkflowDocument(source, dap_source)

@@ -1,0 +1,121 @@
+"""Messages of the Debug Adapter Protocol in a stream: `Content-Length: N`, an empty line, N bytes of JSON."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import threading
+from collections.abc import Callable
+from typing import IO, Any, Final
+
+Message = dict[str, Any]
+
+header_bytes_max: Final = 1024
+message_bytes_max: Final = 16 * 1024 * 1024
+
+_FIELD: Final = b"content-"
+
+
+class DapStreamCorrupt(Exception):
+    """Where the next message begins cannot be told: the stream is of no more use."""
+
+
+class DapMessageInvalid(Exception):
+    """One message is no JSON object. The next one can be read."""
+
+
+ReadResult = Message | DapMessageInvalid | DapStreamCorrupt | None
+"""None: the stream has ended."""
+
+
+def encode_message(message: Message) -> bytes:
+    """As it is written."""
+    content = json.dumps(message, separators=(",", ":")).encode()
+    return b"Content-Length: %d\r\n\r\n%b" % (len(content), content)
+
+
+def read_message(stream: IO[bytes]) -> Message | None:
+    """The next one; None at the end. Blocks. Raises Garbled, Unreadable."""
+    length = _read_header(stream)
+    if length is None:
+        return None
+    content = stream.read(length)
+    if len(content) < length:
+        raise DapStreamCorrupt(f"the input ends after {len(content)} of the {length} bytes of a message")
+    try:
+        message = json.loads(content.decode())
+    except (ValueError, RecursionError):
+        raise DapMessageInvalid("a message is no JSON in UTF-8") from None
+    if not isinstance(message, dict):
+        raise DapMessageInvalid("a message is no JSON object")
+    return message
+
+
+def listen(stream: IO[bytes], on_result: Callable[[ReadResult], None]) -> None:
+    """Reads in a thread, since a stream may be a file. `take` is called on the running loop, with one arrival after the
+    other; the last is None or Garbled."""
+    loop, taken = asyncio.get_running_loop(), threading.Semaphore(0)
+
+    def hand_over(result: ReadResult) -> None:
+        try:
+            on_result(result)
+        finally:
+            taken.release()
+
+    def read() -> None:
+        with contextlib.suppress(RuntimeError, OSError), stream:  # the loop has ended
+            while True:
+                result = _read_result(stream)
+                loop.call_soon_threadsafe(hand_over, result)
+                if result is None or isinstance(result, DapStreamCorrupt):
+                    return
+                taken.acquire()
+
+    threading.Thread(target=read, name="dap-reader", daemon=True).start()
+
+
+def _read_result(stream: IO[bytes]) -> ReadResult:
+    try:
+        return read_message(stream)
+    except (DapStreamCorrupt, DapMessageInvalid) as error:
+        return error
+    except OSError:
+        return None
+
+
+def _read_header(stream: IO[bytes]) -> int | None:
+    """Byte by byte: what is no header is refused at once, not when a line has ended."""
+    line, length = b"", None
+    for _ in range(header_bytes_max):
+        byte = stream.read(1)
+        if not byte:
+            if line.strip() or length is not None:
+                raise DapStreamCorrupt("the input ends within the header of a message")
+            return None
+        if byte != b"\n":
+            line += byte
+            if not _FIELD.startswith(line[: len(_FIELD)].lower().removesuffix(b"\r")):
+                raise DapStreamCorrupt(
+                    "a message of the Debug Adapter Protocol begins with `Content-Length: N`"
+                )
+            continue
+        name, _colon, value = line.partition(b":")
+        if not line.strip() and length is not None:
+            return length
+        if line.strip() and not _colon:
+            raise DapStreamCorrupt("a line of a header is `Name: value`")
+        if name.lower() == b"content-length":
+            length = _number(value.strip())
+        line = b""
+    raise DapStreamCorrupt(
+        f"a header has at most {header_bytes_max} bytes (header_bytes_max), and a Content-Length"
+    )
+
+
+def _number(digits: bytes) -> int:
+    if not digits.isdigit():
+        raise DapStreamCorrupt("Content-Length is no number")
+    if int(digits) > message_bytes_max:
+        raise DapStreamCorrupt(f"a message has at most {message_bytes_max} bytes (message_bytes_max)")
+    return int(digits)

@@ -1,0 +1,117 @@
+"""Stepping into a Python step: a process without a network runs `debuggee.py`, and the editor gets a session for it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import tempfile
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from cli.debugging.dap.debuggee import DebuggeeCall, DebuggeeResult, FunctionEntryPoint, connect_s_max
+from cli.debugging.dap.editor import DapRequestError, EditorConnection
+from cli.debugging.dap.framing import Message
+from cli.debugging.dap.replay_launcher import DebuggedReplay, output_forwarder
+from cli.debugging.dap.stops import DebugStop
+from cli.debugging.time_travel.formatting import format_step
+from node.features.debugging.replay.runners.messages import ReplayRunnerSetup
+from node.features.debugging.replay.runners.runner import ReplayRunner, RunnerFailed
+from node.language.policies.node_labels import python_name
+
+_DEBUGGEE: Final = "cli.debugging.dap.debuggee"
+_FOLDER_BYTES_MAX: Final = 60  # the path of a Unix socket has 107
+
+
+def function_of(replay: DebuggedReplay, stop: DebugStop) -> str | None:
+    """The type of a step that runs Python; None for a built-in one. Raises Refused for one of a package."""
+    inspector = replay.inspector(stop)
+    plan, step = inspector.plan(stop.position), inspector.step(stop.position)
+    if plan is None or step is None or stop.kind != "before":
+        return None
+    if plan.definition.package_of(step.step):
+        raise DapRequestError("it is of a package, and those run only on a node")
+    return python_name(step.step, plan.level) or None
+
+
+async def step_into(
+    editor: EditorConnection,
+    replay: DebuggedReplay,
+    stop: DebugStop,
+    name: str,
+    modules: Sequence[str],
+    *,
+    just_my_code: bool,
+) -> DebuggeeResult:
+    """Until the function of the type `name` has ended. Raises Refused where it is not begun."""
+    if not editor.capabilities.supports_start_debugging_request:
+        raise DapRequestError("this editor cannot start a session for the function (`startDebugging`)")
+    if stop.position.run is None:
+        raise DapRequestError("the replay does not come to run it")
+    with _listening() as (listener, path):
+        try:
+            runner = await ReplayRunner.start(
+                ReplayRunnerSetup(modules=tuple(modules), own=(_DEBUGGEE,)),
+                descriptors=(listener.fileno(),),
+                on_output=output_forwarder(editor),
+            )
+        except RunnerFailed as error:
+            raise DapRequestError(str(error)) from None
+        call = DebuggeeCall(replay.stepped_bundle, replay.overlay, stop.index, listener.fileno())
+        listener.close()
+        try:
+            found = await runner.call(f"{_DEBUGGEE}:find", name.encode(), timeout_s=connect_s_max)
+            entry = msgspec.msgpack.decode(found, type=FunctionEntryPoint)
+            if entry.problem:
+                raise DapRequestError(entry.problem)
+            function = {"socket": path, "file": entry.file, "line": entry.line, "justMyCode": just_my_code}
+            configuration = {
+                "name": f"{format_step(stop.step, stop.position.path)} in Python",
+                "function": function,
+            }
+            return await _run(editor, runner, call, configuration)
+        except RunnerFailed as error:
+            return DebuggeeResult(problem=f"has not come to its end: {error}")
+        finally:
+            runner.kill()
+
+
+async def _run(
+    editor: EditorConnection, runner: ReplayRunner, call: DebuggeeCall, configuration: Message
+) -> DebuggeeResult:
+    """Some editors answer only when the other session has begun: so the function waits for it meanwhile."""
+    start_request = asyncio.create_task(
+        editor.request("startDebugging", {"request": "attach", "configuration": configuration}),
+        name="dap-ask",
+    )
+    running = asyncio.create_task(
+        runner.call(f"{_DEBUGGEE}:run", msgspec.msgpack.encode(call), timeout_s=None), name="dap-function"
+    )
+    try:
+        await asyncio.wait((start_request, running), return_when=asyncio.FIRST_COMPLETED)
+        if not running.done() and not start_request.result().get("success"):
+            raise DapRequestError(
+                f"the editor starts no session for it: {start_request.result().get('message') or 'it refuses'}"
+            )
+        return msgspec.msgpack.decode(await running, type=DebuggeeResult)
+    finally:
+        start_request.cancel()
+        running.cancel()
+        await asyncio.gather(start_request, running, return_exceptions=True)
+
+
+@contextlib.contextmanager
+def _listening() -> Iterator[tuple[socket.socket, str]]:
+    """In a folder that only this user can enter."""
+    is_short = len(os.fsencode(tempfile.gettempdir())) <= _FOLDER_BYTES_MAX
+    with (
+        tempfile.TemporaryDirectory(prefix="thaiyyal-dap-", dir=None if is_short else "/tmp") as folder,  # noqa: S108
+        socket.socket(socket.AF_UNIX) as listener,
+    ):
+        path = os.path.join(folder, "debugpy")
+        listener.bind(path)
+        listener.listen(1)
+        yield listener, path

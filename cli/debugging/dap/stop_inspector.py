@@ -1,0 +1,170 @@
+"""What is seen at a stop: what its step sees, with the values that somebody has changed. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from copy import copy
+
+from msgspec import Struct
+
+from cli.debugging.dap.navigation import StopNavigator
+from cli.debugging.dap.stops import DebugStop, StopOrder
+from node.coordinator.replay.evaluation import evaluate_at
+from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
+from node.coordinator.replay.jobs import RecordingReader
+from node.coordinator.replay.ledger import InputEdit, Path, enclosing_rounds
+from node.coordinator.replay.ledger_builder import depth_of
+from node.coordinator.replay.timeline import TimelineResult
+from node.coordinator.state.state import decode_execution
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.change import ValueOverride
+from node.language.steps.base import RunState
+from node.language.v2.expressions.grammar import CompiledExpression
+from node.language.v2.plan import ITEM
+from node.language.values import Value
+
+
+class BreakpointInputEdit(Struct, frozen=True):
+    """The input that somebody gave a step at a breakpoint of the cluster."""
+
+    execution: str
+    step: str
+    path: Path
+    value: bytes
+
+
+class ReplayOverlay(Struct, frozen=True):
+    """What the steps of a replay have got, and its recording does not have."""
+
+    overrides: tuple[ValueOverride, ...] = ()
+    edits: tuple[BreakpointInputEdit, ...] = ()
+
+
+def edits_of(bundle: DebugBundle, renamed: Mapping[str, str]) -> tuple[BreakpointInputEdit, ...]:
+    """`renamed`: steps of the execution itself."""
+    reader, found = BundleRecordingReader(bundle), []
+    for id, source in bundle.sources.items():
+        if not decode_execution(source.record).times_stopped:
+            continue
+        for (_, step), runs in ExecutionInspector(reader, id).ledger.runs.items():
+            run, name = runs[-1], renamed.get(step, step) if id == bundle.id else step
+            if run.edit is not None and run.task.stops is not None and run.task.stops.edited:
+                found.append(BreakpointInputEdit(id, name, run.task.path, run.edit.value))
+    return tuple(found)
+
+
+class StopInspector(ExecutionInspector):
+    """At one stop. It goes by turns, not by events: a loop that is summed up has one event for many steps."""
+
+    def __init__(
+        self,
+        reader: RecordingReader,
+        navigator: StopNavigator,
+        overlay: ReplayOverlay,
+        stop: DebugStop,
+        until: StopOrder | None = None,
+    ) -> None:
+        """`until`: nothing later is seen, for a stop that lies ahead."""
+        super().__init__(reader, stop.execution)
+        self.stop = stop
+        self._until = stop.order if until is None else min(until, stop.order)
+        self._edits = [
+            each for each in overlay.edits if (each.execution, each.step, each.path) == stop.key[:3]
+        ]
+        self._changes = [
+            (override, first.order)
+            for override in overlay.overrides
+            if override.execution == stop.execution
+            and (first := navigator.first_attempt(override.execution, override.step, override.path))
+            is not None
+            and first.order <= stop.order
+        ]
+
+    def value(self, expression: CompiledExpression) -> Value:
+        """Raises ExpressionInvalid."""
+        return evaluate_at(self, self.stop.position, expression)
+
+    def step_scope(self) -> dict[str, Value]:
+        """`input`, and in a round `item` and `index`."""
+        inputs, loop = self.inputs(self.stop.position), self.loop(self.stop.position)
+        found = {"input": inputs[0]} if inputs else {}
+        return found | ({} if loop is None else {"item": loop["item"], "index": loop["index"]})
+
+    def named_scopes(self) -> dict[str, Mapping[str, Value]]:
+        """What else expressions can read. `context` only where it has more than the inputs."""
+        state = self.state(self.stop.position)
+        inputs = state.inputs if isinstance(state.inputs, Mapping) else {}  # else a mask
+        found = {"node": state.results, "inputs": inputs, "variables": state.variables}
+        return found | ({"context": state.context} if state.context.keys() - inputs.keys() else {})
+
+    def result(self, position: ExecutionPosition, step: str) -> TimelineResult | None:
+        """See Sight."""
+        if step == position.step:
+            return None
+        for round in enclosing_rounds(position.round):
+            for result in reversed(self.ledger.results.get((round, step), ())):
+                if self._is_before(result, self._until):
+                    return result if result.value else None
+        return None
+
+    def edit(self, position: ExecutionPosition) -> InputEdit | None:
+        """See Sight."""
+        found, definition = super().edit(position), self.stop.definition
+        if found is not None or not self._edits:
+            return found
+        ids = definition.plan.step_ids
+        source = definition.program.breakpoint_input_source(ids.index(self.stop.step))
+        if not isinstance(source, int):
+            return None
+        return InputEdit(position.seq, ITEM if source < 0 else ids[source], self._edits[-1].value)
+
+    def encoded(self, position: ExecutionPosition, step: str) -> bytes | None:
+        """See Sight."""
+        found, loops = super().encoded(position, step), self.loops(position.seq)
+        for override, _ in self._overrides_of("node") if found is not None else ():
+            if (
+                override.name == step
+                and override.path[: (depth := depth_of(loops, step))] == position.path[:depth]
+            ):
+                found = override.value
+        return found
+
+    def loop(self, position: ExecutionPosition) -> dict[str, Value] | None:
+        """See Sight."""
+        loop = super().loop(position)
+        for override, _ in self._overrides_of("item") if loop is not None else ():
+            if position.path[: len(override.path)] == override.path:
+                loop = _with_item(loop, len(position.path) - len(override.path), self.decrypt(override.value))
+        return loop
+
+    def state(self, position: ExecutionPosition, names: Collection[str] | None = None) -> RunState:
+        """See Sight. A variable that is changed holds until a step sets it."""
+        state = copy(super().state(position, names))
+        for override, _ in self._overrides_of("inputs"):
+            state.inputs = {**state.inputs, override.name: self.decrypt(override.value)}
+            state.context, state.context_consts = dict(state.context), dict(state.context_consts)
+            state.set_context(override.name, state.inputs[override.name], constant=True)
+        for override, since in self._overrides_of("variables"):
+            writer = self.writer(position, f"variables.{override.name}")
+            if writer is None or self._is_before(writer, since):
+                state.variables = {**state.variables, override.name: self.decrypt(override.value)}
+        return state
+
+    def _overrides_of(self, what: str) -> Iterator[tuple[ValueOverride, StopOrder]]:
+        """The last one counts."""
+        found = [change for change in self._changes if change[0].what == what]
+        return iter(sorted(found, key=lambda change: change[1]))
+
+    def _is_before(self, result: TimelineResult, order: StopOrder) -> bool:
+        if result.turn != order[0]:
+            return result.turn < order[0]
+        return self.timeline.turns[result.turn].base.definition.plan.step_ids.index(result.step) < order[1]
+
+
+def _with_item(loop: Value, outwards_by: int, item: Value) -> Value:
+    if type(loop) is not dict:
+        return loop
+    return loop | (
+        {"outer": _with_item(loop["outer"], outwards_by - 1, item)} if outwards_by else {"item": item}
+    )

@@ -1,0 +1,270 @@
+"""The places of a recording at which an editor can stop, in the order in which it goes through them. Pure.
+
+Steps of one round come in the order in which they have reported. The rounds of a loop, and a child, come whole behind
+their step, also if they have run side by side: they are its frames. Branches that run side by side are lanes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from node.coordinator.replay.inspector import ExecutionInspector, ExecutionPosition
+from node.coordinator.replay.jobs import RecordingReader
+from node.coordinator.replay.ledger import LoopRound, Path, RecordedStepRun
+from node.coordinator.replay.ledger_builder import step_of
+from node.coordinator.state.state import StoredDefinition
+from node.errors import NotFound, TooLarge
+from node.language.messages import BREAKPOINT
+
+stops_max: Final = 500_000
+depth_max: Final = 100
+"""Of rounds and children within each other."""
+
+REPLAY_ENDS: Final = "replay_ends"
+"""The code by which a replay's own recording says that a branch goes no further."""
+_FAILURES: Final = ("attempt_failed", "step_failed", "step_dead_lettered")
+
+StopKind = Literal["before", "failed", "end"]
+Lane = tuple[tuple[int, str], ...]
+"""For each branching on the way to it the depth, and the first step of the branch. (): the main one."""
+StopOrder = tuple[int, int]
+"""Within one execution: a turn, and the number of a step. What is less has happened."""
+StopKey = tuple[str, str, Path, StopKind, int]
+"""Means the same stop in another replay: execution, step, round, kind, and which try."""
+
+
+@dataclass(slots=True, eq=False)
+class DebugStop:
+    """Before a try of a step; after one that has failed; or at the end of all."""
+
+    execution: str
+    kind: StopKind
+    position: ExecutionPosition
+    order: StopOrder
+    definition: StoredDefinition
+    error: str = ""
+    is_final: bool = False  # no try follows this failure by itself
+    ends_replay: bool = False  # it is no fault of the step: the recording has no answer for it
+    nth: int = 1
+    index: int = 0
+    after: int = 0  # the index of the first stop that is not within it
+    outer: DebugStop | None = None  # the loop, or the step that has started this execution
+    depth: int = 0
+    lane: Lane = ()
+    since: int = 0  # the index from which its lane is there
+
+    @property
+    def step(self) -> str:
+        """Empty at the end."""
+        return self.position.step or ""
+
+    @property
+    def key(self) -> StopKey:
+        """See Key."""
+        return self.execution, self.step, self.position.path, self.kind, self.nth
+
+    def frames(self) -> list[DebugStop]:
+        """Itself, and those around it."""
+        found = [self]
+        while found[-1].outer is not None:
+            found.append(found[-1].outer)
+        return found
+
+
+def stops_of(reader: RecordingReader, id: str) -> list[DebugStop]:
+    """Of an execution and its children; the last is its end. Raises NotRecorded, TooLarge."""
+    sequencer, inspector = _StopSequencer(reader), ExecutionInspector(reader, id)
+    last = inspector.resolve_event(None)
+    sequencer.execution(id, None)
+    count, turns = len(sequencer.stops), inspector.timeline.turns
+    end = DebugStop(id, "end", ExecutionPosition(last, None), (len(turns) + 1, 0), turns[-1].base.definition)
+    end.index, end.after = count, count + 1
+    return [*sequencer.stops, end]
+
+
+def _is_attempt(run: RecordedStepRun) -> bool:
+    """The steps of a task that a breakpoint has held run again."""
+    return run.result.wait is None or run.result.wait.kind != BREAKPOINT
+
+
+class _ExecutionStops:
+    """The stops of one, by their rounds, not yet numbered."""
+
+    def __init__(self, reader: RecordingReader, id: str) -> None:
+        self.id = id
+        self.inspector = ExecutionInspector(reader, id)
+        self.stops: dict[LoopRound | None, list[DebugStop]] = defaultdict(list)
+        self.rounds: dict[DebugStop, list[LoopRound]] = defaultdict(list)
+        self.children: dict[DebugStop, list[str]] = defaultdict(list)
+        self._attempts: dict[tuple[LoopRound | None, str], list[DebugStop]] = defaultdict(list)
+        self._failures: dict[tuple[LoopRound | None, str, int], DebugStop] = {}
+        self._numbers: dict[bytes, dict[str, int]] = {}
+        ledger, timeline = self.inspector.ledger, self.inspector.timeline
+        for (round, step), runs in ledger.runs.items():
+            for run in filter(_is_attempt, runs):
+                self._note_run(
+                    ExecutionPosition(min(run.seq, timeline.last), round, step, run), run, run is runs[-1]
+                )
+        self._note_events()
+        for round in ledger.rounds:
+            self.rounds[self._owning_stop(round.outer, round.loop, round.turn)].append(round)
+        for (round, step), children in ledger.children.items():
+            for seq, child in children:
+                turn = timeline.turn_of(min(seq, timeline.last))
+                self.children[self._owning_stop(round, step, turn)].append(child)
+        for stops in self.stops.values():
+            stops.sort(key=lambda stop: (stop.order, stop.kind))
+
+    def _note_run(self, position: ExecutionPosition, run: RecordedStepRun, is_last: bool) -> None:
+        result, number = run.result, self._number(position.step, run.turn)
+        has_failed = result.error is not None and number not in result.outputs
+        has_begun = number in result.outputs or has_failed or (result.wait or result.spawn) is not None
+        segment = self._definition(run.turn).program.segments[run.task.segment]
+        if has_begun and (run.task.resume is None or segment.steps[0] != number):  # else its wait is over
+            self._add("before", position, (run.turn, number))
+        if has_failed and result.error is not None:
+            stop = self._fail(position, run.turn, result.error.message)
+            stop.is_final, stop.ends_replay = is_last, result.error.code == REPLAY_ENDS
+
+    def _note_events(self) -> None:
+        """Of steps that have never reported, and of failures that no runner has reported."""
+        inspector, timeline = self.inspector, self.inspector.timeline
+        for event in timeline.events[: timeline.last]:
+            if event.type not in (*_FAILURES, "step_scheduled") or event.step is None:
+                continue
+            if step_of(inspector.loops(event.seq), event) != event.step:
+                continue  # a loop fails by a step in it, which has its own stop
+            position, turn = inspector.find(event.seq, event.path, event.step), timeline.turn_of(event.seq)
+            if position is None:
+                continue
+            key = position.round, event.step
+            if event.type in _FAILURES:
+                stop = self._fail(position, turn, str(event.detail.get("message", "")))
+                stop.is_final = event.type != "attempt_failed"
+            elif not any(map(_is_attempt, inspector.ledger.runs.get(key, ()))) and not self._attempts.get(
+                key
+            ):
+                self._add("before", position, (turn + 1, -1), turn)
+
+    def _fail(self, position: ExecutionPosition, turn: int, error: str) -> DebugStop:
+        key = position.round, position.step or "", turn
+        if key not in self._failures:
+            self._failures[key] = self._add("failed", position, (turn, self._number(position.step, turn)))
+            self._failures[key].error = self.inspector.reader.decrypt_text(error)
+        return self._failures[key]
+
+    def _owning_stop(self, round: LoopRound | None, step: str, turn: int) -> DebugStop:
+        """The try of a step that has begun something in this turn. A fork brings rounds without one."""
+        attempts = self._attempts[round, step]
+        if not attempts:
+            timeline = self.inspector.timeline
+            seq = max(1, min(timeline.turns[turn].first, timeline.last))
+            self._add("before", ExecutionPosition(seq, round, step), (turn, self._number(step, turn)))
+        return next((stop for stop in reversed(attempts) if stop.order[0] <= turn), attempts[0])
+
+    def _add(
+        self, kind: StopKind, position: ExecutionPosition, order: StopOrder, turn: int | None = None
+    ) -> DebugStop:
+        stop = DebugStop(self.id, kind, position, order, self._definition(order[0] if turn is None else turn))
+        self.stops[position.round].append(stop)
+        if kind == "before":
+            self._attempts[position.round, stop.step].append(stop)
+        return stop
+
+    def _definition(self, turn: int) -> StoredDefinition:
+        return self.inspector.timeline.turns[turn].base.definition
+
+    def _number(self, step: str | None, turn: int) -> int:
+        plan = self._definition(turn).plan
+        if plan.hash not in self._numbers:
+            self._numbers[plan.hash] = {id: number for number, id in enumerate(plan.step_ids)}
+        return self._numbers[plan.hash].get(step or "", -1)
+
+
+class _StopSequencer:
+    """Numbers the stops, and gives them their frames and lanes."""
+
+    def __init__(self, reader: RecordingReader) -> None:
+        self.stops: list[DebugStop] = []
+        self._reader = reader
+        self._seen: set[str] = set()
+        self._counts: dict[tuple[str, str, Path, StopKind], int] = defaultdict(
+            int
+        )  # also of a round that is run anew
+        self._graphs: dict[bytes, dict[str, list[str]]] = {}
+
+    def execution(self, id: str, outer: DebugStop | None) -> None:
+        if id in self._seen:
+            return
+        self._seen.add(id)
+        try:
+            if self._reader.timeline(id).last:
+                self._round(_ExecutionStops(self._reader, id), None, outer)
+        except NotFound:
+            pass  # a child that its exporter could not read is stepped over
+
+    def _round(self, execution: _ExecutionStops, round: LoopRound | None, outer: DebugStop | None) -> None:
+        depth, began = 0 if outer is None else outer.depth + 1, len(self.stops)
+        main = () if outer is None else outer.lane
+        latest: dict[str, DebugStop] = {}  # by step
+        tails: dict[Lane, DebugStop] = {}
+        for stop in execution.stops.get(round, ()):
+            if len(self.stops) >= stops_max or depth > depth_max:
+                raise TooLarge(
+                    f"an editor steps through {stops_max} steps (stops_max), {depth_max} deep (depth_max); this"
+                    " execution has more: use `thaiyyal-node debug`"
+                )
+            before = [latest[stop.step]] if stop.step in latest else list(self._predecessors(stop, latest))
+            free = [each for each in before if tails[each.lane] is each]
+            if free:
+                continued = min(free, key=lambda each: (len(each.lane), each.since, each.index))
+                stop.lane, stop.since = continued.lane, continued.since
+            elif stop.step in latest:
+                stop.lane, stop.since = before[0].lane, before[0].since
+            elif not tails:
+                stop.lane, stop.since = main, 0 if outer is None else outer.since
+            else:
+                stop.lane = (*main, (depth, stop.step))
+                stop.since = max([each.after for each in before], default=began)
+            self._counts[stop.key[:4]] += 1
+            stop.nth, stop.index = self._counts[stop.key[:4]], len(self.stops)
+            stop.outer, stop.depth = outer, depth
+            latest[stop.step] = tails[stop.lane] = stop
+            self.stops.append(stop)
+            for inner in execution.rounds.get(stop, ()):
+                self._round(execution, inner, stop)
+            for child in execution.children.get(stop, ()):
+                self.execution(child, stop)
+            stop.after = len(self.stops)
+
+    def _predecessors(self, stop: DebugStop, latest: dict[str, DebugStop]) -> Iterator[DebugStop]:
+        """Of the nearest steps that it has waited for, and that have run."""
+        graph = self._graph(stop.definition)
+        waiting, seen = list(graph.get(stop.step, ())), set()
+        while waiting:
+            step = waiting.pop()
+            if step in seen:
+                continue
+            seen.add(step)
+            if step in latest:
+                yield latest[step]
+            else:
+                waiting += graph[step]
+
+    def _graph(self, definition: StoredDefinition) -> dict[str, list[str]]:
+        """For each step those right before it."""
+        plan = definition.plan
+        if plan.hash not in self._graphs:
+            ids, segments = plan.step_ids, plan.segments
+            graph = self._graphs[plan.hash] = {id: [] for id in ids}
+            for segment in segments:
+                for earlier, later in zip(segment.steps, segment.steps[1:], strict=False):
+                    graph[ids[later]].append(ids[earlier])
+            for edge in plan.edges:
+                source, target = segments[edge.source_segment], segments[edge.target_segment]
+                if source.scope == target.scope:
+                    graph[ids[target.steps[0]]].append(ids[source.steps[-1]])
+        return self._graphs[plan.hash]

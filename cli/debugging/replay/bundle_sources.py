@@ -1,0 +1,157 @@
+"""The bundles that are replayed, one at a time: from files, and from a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from cli.common.options import parse_workflow_ref
+from cli.debugging.bundle_files import BundleOpenError, bundle_bytes, is_bundle_path
+from cli.debugging.replay.options import DEFAULT_LAST, ReplayOptions
+from cli.ui import wait_notices
+from node.coordinator.engine import is_test_run
+from node.features.debugging.replay.runners.messages import ReplayJobResult
+from node.features.debugging.replay.verdicts import ReplayVerdict, VerdictOutcome
+from thaiyyal.client import TERMINAL, ApiError, Client, NotRecorded
+
+T = TypeVar("T")
+
+busy_s_max: Final = 600.0
+"""A cluster that answers nothing but 429 is waited for so long; then the command ends with its refusal."""
+
+_PAGE: Final = 500
+
+
+class ReplayTarget(NamedTuple):
+    """What people know an execution by: its id, or its file."""
+
+    name: str
+    is_file: bool = False
+
+
+BundleStream = AsyncIterator[tuple[ReplayTarget, bytes | ReplayJobResult]]
+"""Packed, or why there is none."""
+
+
+async def bundles_from_targets(
+    client: Client | None, targets: Sequence[str], identities: Sequence[str]
+) -> BundleStream:
+    """Among several, one that cannot be had is told with the others."""
+    for target in targets:
+        if not is_bundle_path(target):
+            assert client is not None
+            yield (
+                ReplayTarget(target),
+                await _fetch_bundle(client, target, "not_replayed" if len(targets) > 1 else None),
+            )
+            continue
+        try:
+            bundle: bytes | ReplayJobResult = bundle_bytes(target, identities)
+        except BundleOpenError as error:
+            if len(targets) == 1:
+                raise
+            bundle = _missing("", "not_replayed", error.reason)
+        yield ReplayTarget(target, is_file=True), bundle
+
+
+async def bundles_from_listing(
+    client: Client, options: ReplayOptions, workflow: str | None, left_out: Counter[str] | None = None
+) -> BundleStream:
+    """Yield the newest executions first. `workflow` may have a version or a label: `order@4`.
+
+    `left_out` counts the matching executions that were skipped, under `unfinished` and `test_runs`.
+    """
+    left_out = Counter() if left_out is None else left_out
+    version: int | None = None
+    if workflow is not None and "@" in workflow:
+        workflow, pin = parse_workflow_ref(workflow)
+        version = pin if isinstance(pin, int) else (await client.get_workflow(workflow, version=pin)).version
+    name, _, value = (options.tag or "").partition("=")
+    listed = partial(
+        client.list,
+        status=options.status,
+        workflow=workflow,
+        tag=(name, value) if name else None,
+        since=_time_text(options.since),
+        until=_time_text(options.until),
+    )
+    left, cursor = options.last or DEFAULT_LAST, None
+    while True:
+        page = await _retry_rate_limited(
+            partial(listed, limit=min(_PAGE, max(left, DEFAULT_LAST)), cursor=cursor)
+        )
+        for each in page.executions:
+            if version is not None and not await _may_have_version(client, each.id, version):
+                continue
+            if is_test_run(each.workflow_id, each.tags) and not options.trials:
+                left_out["test_runs"] += 1
+                continue
+            if each.status not in TERMINAL and not options.unfinished and options.status is None:
+                left_out["unfinished"] += 1
+                continue
+            yield (
+                ReplayTarget(each.id),
+                await _fetch_bundle(client, each.id, "not_recorded", each.workflow_id),
+            )
+            left -= 1
+            if not left:
+                return
+        cursor = page.cursor
+        if cursor is None:
+            return
+
+
+async def _fetch_bundle(
+    client: Client, id: str, if_gone: VerdictOutcome | None, workflow_id: str = ""
+) -> bytes | ReplayJobResult:
+    """Raises what would keep all others from being fetched, too. Without `if_gone` there are no others."""
+    try:
+        return await _retry_rate_limited(partial(client.bundle, id, values=["*"]))
+    except NotRecorded as error:
+        return _missing(id, "not_recorded", error.detail, workflow_id)
+    except ApiError as error:
+        if error.status in (409, 413) or (error.status == 403 and if_gone is not None):
+            return _missing(id, "not_replayed", error.detail, workflow_id)
+        if error.status == 404 and error.code != "no_such_route" and if_gone is not None:
+            return _missing(id, if_gone, error.detail, workflow_id)
+        raise
+
+
+async def _may_have_version(client: Client, id: str, version: int) -> bool:
+    """A list does not tell it. One that may not be read is not passed over in silence."""
+    try:
+        return (await _retry_rate_limited(partial(client.get, id))).workflow_version == version
+    except ApiError as error:
+        if error.status not in (403, 404):
+            raise
+        return error.status == 403
+
+
+async def _retry_rate_limited(call: Callable[[], Awaitable[T]]) -> T:
+    """The client gives up after some seconds, which would lose a long run to a quota that is used up for a minute."""
+    deadline = time.monotonic() + busy_s_max
+    while True:
+        try:
+            return await call()
+        except ApiError as error:
+            delay_s = error.retry_after_s or 1.0
+            if error.status != 429 or time.monotonic() + delay_s > deadline:
+                raise
+            if delay_s >= wait_notices.DELAY_S:  # Shorter pauses are reported while the client retries.
+                wait_notices.WaitNotices().show("rate limit", f"waiting to retry: {error.detail}")
+        await asyncio.sleep(delay_s)
+
+
+def _missing(id: str, outcome: VerdictOutcome, why: str, workflow_id: str = "") -> ReplayJobResult:
+    return ReplayJobResult(
+        verdict=ReplayVerdict(execution=id, workflow_id=workflow_id, version=None, outcome=outcome, why=why)
+    )
+
+
+def _time_text(moment: float | None) -> str | None:
+    return None if moment is None else datetime.fromtimestamp(moment, UTC).isoformat()

@@ -1,0 +1,75 @@
+"""What people are told of a bundle: when they have made it, and when they open it. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from cli.debugging.time_travel.formatting import escape_unprintable
+from cli.ui.output import abbreviate_list, size_text
+from node.api.responses.render import time_text
+from node.coordinator.state.state import decode_execution
+from node.features.debugging.bundles.format.bundle import ALL_VALUES, DebugBundle
+
+_left_out_max: Final = 3
+
+
+def export_summary_line(path: str, bundle: DebugBundle, *, size: int, keys: int) -> str:
+    """What is in a file that is about to be sent. `keys`: those that it is sealed for."""
+    record, children = decode_execution(bundle.sources[bundle.id].record), len(bundle.sources) - 1
+    name = (record.workflow_id or bundle.id) + (
+        f" v{record.workflow_version}" if record.workflow_version else ""
+    )
+    if children:
+        name += f" with {children:,} child{'' if children == 1 else 'ren'}"
+    values = f"all values and error texts{' and logs' if bundle.logs else ''} as they are"
+    if bundle.has_placeholders:
+        values = (
+            f"stand-ins for all values{_exceptions_text(bundle.values, whole=True)}, no error texts or logs"
+        )
+    encryption = f"sealed for {keys} key{'' if keys == 1 else 's'}" if keys else "not sealed"
+    return escape_unprintable(
+        f"{path} ({size_text(size)}, {encryption}): {name}; the whole definition; {values}"
+    )
+
+
+def export_summary_json(path: str, bundle: DebugBundle, *, size: int, keys: int) -> dict[str, Any]:
+    """The same for programs."""
+    return {
+        "file": path,
+        "bytes": size,
+        "sealed_for": keys,
+        "execution_id": bundle.id,
+        "children": [id for id in bundle.sources if id != bundle.id],
+        "left_out": bundle.left_out,
+        "values": list(bundle.values),
+        "masked": list(bundle.masked),
+        "has_logs": bool(bundle.logs),
+    }
+
+
+def omission_lines(bundle: DebugBundle) -> list[str]:
+    """What its maker could not put in."""
+    lines = [f"child {id} is not in it: {why}" for id, why in list(bundle.left_out.items())[:_left_out_max]]
+    if len(bundle.left_out) > _left_out_max:
+        lines.append(f"nor are {len(bundle.left_out) - _left_out_max:,} more children")
+    if bundle.masked:
+        lines.append(f"it has {abbreviate_list(bundle.masked)} in place of values that its maker may not see")
+    return [escape_unprintable(line[:500]) for line in lines]
+
+
+def bundle_notice_lines(path: str, bundle: DebugBundle) -> list[str]:
+    """What one has to know before believing what it shows."""
+    lines = [f"{path}: execution {bundle.id}, exported at {time_text(bundle.made_at)} by {bundle.version}"]
+    if bundle.has_placeholders:
+        lines.append(
+            f"its values are stand-ins{_exceptions_text(bundle.values, whole=False)}: steps and branches are "
+            "the real ones, what expressions give is not"
+        )
+    if bundle.edited:
+        lines.append(f"somebody has changed {abbreviate_list(bundle.edited)} in it since")
+    return [*map(escape_unprintable, lines), *omission_lines(bundle)]
+
+
+def _exceptions_text(values: tuple[str, ...], *, whole: bool) -> str:
+    assert ALL_VALUES not in values
+    return f" but {', '.join(values) if whole else abbreviate_list(values)}" if values else ""

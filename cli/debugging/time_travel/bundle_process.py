@@ -1,0 +1,146 @@
+"""The process in which the moments of a bundle are computed: a fork of the command, bounded as that of a leader is.
+
+Whatever a foreign file or an expression makes it do ends with its memory, with its processor time, or by a kill. A
+request is its length and msgpack; an answer is its length, whether it is one, and JSON.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import os
+import resource
+import signal
+import socket
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NoReturn
+
+import msgspec
+
+from cli.debugging.time_travel.bundle_responses import BundleRequest, handle_request
+from node.coordinator.replay.ledger_builder import ledger_of
+from node.coordinator.replay.process import limits
+from node.coordinator.replay.source import RecordingSource
+from node.coordinator.replay.timeline import Timeline
+from node.errors import ThaiyyalError, TooLarge, Unavailable
+from node.features.debugging.bundles.format import file_limits
+from node.features.debugging.bundles.format.bundle import DebugBundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader, timeline_timeout_error
+from node.framing import HEAD_BYTES, encode_frame
+
+_FRAMES_MAX: Final = 4000  # noting what an expression reads takes several times the frames of evaluating it
+_PIECE_BYTES: Final = 256 * 1024
+_decode: Final = msgspec.msgpack.Decoder(BundleRequest).decode
+
+
+class BundleProcess:
+    """Owner of one such process. It is bound to no event loop, and takes one request at a time."""
+
+    def __init__(self, bundle: DebugBundle, sources: Mapping[str, RecordingSource] | None) -> None:
+        """Raises Unavailable."""
+        try:
+            self._socket, theirs = socket.socketpair()
+            with theirs:
+                self._pid: int | None = os.fork()
+                if self._pid == 0:
+                    _serve(theirs, _TimeLimitedReader(bundle, sources))
+        except OSError as error:
+            raise Unavailable(f"no process can be started to compute this: {error}") from None
+        self._socket.setblocking(False)
+
+    async def send_request(self, request: BundleRequest) -> tuple[bool, bytes]:
+        """See `answered`. After any exception it has to be ended. Raises TooLarge, Unavailable."""
+        try:
+            await asyncio.get_running_loop().sock_sendall(self._socket, encode_frame(request))
+            head = await self._receive(HEAD_BYTES + 1)
+            return bool(head[-1]), await self._receive(int.from_bytes(head[:-1], "big"))
+        except (EOFError, ConnectionError):
+            raise _error_for_signal(self.kill()) from None
+
+    def kill(self) -> int:
+        """Whatever it is doing. The signal that it has ended by, or 0."""
+        pid, self._pid = self._pid, None
+        self._socket.close()
+        if pid is not None:
+            with contextlib.suppress(ProcessLookupError, ChildProcessError):
+                os.kill(pid, signal.SIGKILL)
+                return max(0, -os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+        return 0
+
+    async def _receive(self, size: int) -> bytes:
+        data = bytearray()
+        while len(data) < size:
+            piece = await asyncio.get_running_loop().sock_recv(
+                self._socket, min(size - len(data), _PIECE_BYTES)
+            )
+            if not piece:
+                raise EOFError
+            data += piece
+        return bytes(data)
+
+
+def _error_for_signal(by: int) -> ThaiyyalError:
+    if by == signal.SIGVTALRM:
+        return timeline_timeout_error()
+    if by == signal.SIGPROF:
+        return TooLarge(
+            f"this could not be computed within {limits.job_s_max:g} s (job_s_max); ask with a simpler expression"
+        )
+    return Unavailable("the process that computed this has ended, maybe for want of memory")
+
+
+class _TimeLimitedReader(BundleRecordingReader):
+    """Timelines have their own time, and do not use up that of a job."""
+
+    def timeline(self, id: str) -> Timeline:
+        if self.has_computed(id):
+            return super().timeline(id)
+        left_s, _ = signal.setitimer(signal.ITIMER_PROF, 0)
+        signal.setitimer(signal.ITIMER_VIRTUAL, file_limits.timelines_s_max)
+        try:
+            timeline = super().timeline(id)
+            ledger_of(timeline)
+            return timeline
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+            signal.setitimer(signal.ITIMER_PROF, left_s)
+
+
+def _serve(own: socket.socket, reader: BundleRecordingReader) -> NoReturn:
+    """Until the command closes its end, or is gone."""
+    try:
+        _confine(own.fileno())
+        requests = own.makefile("rb")
+        while head := requests.read(HEAD_BYTES):
+            request = _decode(requests.read(int.from_bytes(head, "big")))
+            signal.setitimer(signal.ITIMER_PROF, limits.job_s_max)
+            is_success, document = handle_request(reader, request)
+            signal.setitimer(signal.ITIMER_PROF, 0)
+            own.sendall(len(document).to_bytes(HEAD_BYTES, "big") + bytes([is_success]) + document)
+    finally:
+        os._exit(0)
+
+
+def _confine(descriptor: int) -> None:
+    """It keeps nothing of the command open, and Ctrl-C is for the command."""
+    signal.set_wakeup_fd(-1)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGPROF, signal.SIGVTALRM):
+        signal.signal(number, signal.SIG_DFL)
+    gc.freeze()
+    gc.set_threshold(50_000)
+    logging.disable()  # what `log` steps say
+    nowhere = os.open(os.devnull, os.O_RDWR)
+    for standard in {0, 1, 2} - {descriptor}:
+        os.dup2(nowhere, standard)
+    os.closerange(3, descriptor)
+    os.closerange(max(3, descriptor + 1), os.sysconf("SC_OPEN_MAX"))
+    sys.setrecursionlimit(_FRAMES_MAX)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    with contextlib.suppress(OSError, ValueError):  # the system does not tell, or has a lower bound already
+        has = int(Path("/proc/self/statm").read_text().split()[0]) * resource.getpagesize()
+        resource.setrlimit(resource.RLIMIT_AS, (has + limits.memory_bytes_max,) * 2)

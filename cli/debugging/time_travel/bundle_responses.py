@@ -1,0 +1,96 @@
+"""What a node would answer about the executions of a bundle, as its JSON: by its jobs, and its rendering."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from node.api.responses.problems import problem_object
+from node.api.responses.render import event_object, execution_json
+from node.api.responses.replies import as_json
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.replay.evaluation import EvaluateJob, FindFirstEventJob
+from node.coordinator.replay.lineage.job import LineageJob
+from node.coordinator.replay.process import limits
+from node.coordinator.replay.state_at_event import StateAtEventJob
+from node.errors import ExpressionInvalid, ThaiyyalError, TooLarge
+from node.features.debugging.bundles.format.errors import BundleInvalid
+from node.features.debugging.bundles.format.reader import BundleRecordingReader, inconsistency_message
+from node.features.debugging.time_travel.queries import (
+    EvaluationResponse,
+    StateAtEventResponse,
+    ValueLineageResponse,
+)
+from node.features.debugging.time_travel.render import evaluation_json, lineage_json, state_at_event_json
+
+EVENTS_PER_PAGE: Final = 10_000
+_MASKS_MAX: Final = 5  # in the text of an error
+_ASK_FOR_LESS: Final = "ask for a part of the value"
+
+
+class BundleExecutionRequest(Struct, frozen=True, tag=True, tag_field="job"):
+    """As it was when the bundle was made."""
+
+    id: str
+
+
+class BundleEventsRequest(Struct, frozen=True, tag=True, tag_field="job"):
+    """A page of its history."""
+
+    id: str
+    after: int
+
+
+BundleRequest = (
+    StateAtEventJob
+    | EvaluateJob
+    | FindFirstEventJob
+    | LineageJob
+    | BundleExecutionRequest
+    | BundleEventsRequest
+)
+
+
+def handle_request(reader: BundleRecordingReader, request: BundleRequest) -> tuple[bool, bytes]:
+    """(True, the answer), or (False, a problem). Whatever the bundle has in it, nothing is raised."""
+    reader.masked.clear()
+    failure: ThaiyyalError
+    try:
+        response = _render_response(reader, request)
+        if len(response) <= limits.answer_bytes_max:
+            return True, response
+        text = f"the answer would have {len(response)} bytes (limit: {limits.answer_bytes_max})"
+        failure = TooLarge(f"{text}; {_ASK_FOR_LESS}")
+    except ThaiyyalError as error:
+        failure = error
+        if isinstance(error, ExpressionInvalid) and reader.masked:
+            error.message += f"; masks have stood for values: {' '.join(sorted(reader.masked)[:_MASKS_MAX])}"
+    except (MemoryError, RecursionError):
+        text = f"this is too much to be computed with {limits.memory_bytes_max} bytes (memory_bytes_max)"
+        failure = TooLarge(f"{text}; {_ASK_FOR_LESS}")
+    except Exception as error:
+        failure = BundleInvalid(f"{inconsistency_message(request.id)} ({type(error).__name__})")
+    return False, as_json(problem_of(failure))
+
+
+def problem_of(error: ThaiyyalError) -> dict[str, Any]:
+    """Without advice that is about a cluster."""
+    return problem_object(error) | {"what_to_do": ""}
+
+
+def _render_response(reader: BundleRecordingReader, request: BundleRequest) -> bytes:
+    match request:
+        case StateAtEventJob():
+            return state_at_event_json(
+                StateAtEventResponse(request.execute(reader), sorted(reader.masked), [])
+            )
+        case EvaluateJob() | FindFirstEventJob():
+            return evaluation_json(EvaluationResponse(request.execute(reader), sorted(reader.masked), []))
+        case LineageJob():
+            return lineage_json(ValueLineageResponse(request.execute(reader), sorted(reader.masked), []))
+    timeline = reader.timeline(request.id)
+    if isinstance(request, BundleExecutionRequest):
+        return execution_json(view_of(timeline.record, timeline.definition.plan, nobody_runs))
+    page = timeline.events[request.after : request.after + EVENTS_PER_PAGE]
+    return as_json({"events": [event_object(event) for event in page]})

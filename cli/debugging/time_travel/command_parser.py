@@ -1,0 +1,232 @@
+"""What is typed in the dialogue, as orders. Pure.
+
+A line whose first word is a command is that command; any other is an expression.
+"""
+
+from __future__ import annotations
+
+import difflib
+import json
+import re
+import shlex
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final, Literal
+
+HELP: Final = {
+    "next": ("next [N]", "one event on, or N; Enter repeats it"),
+    "back": ("back [N]", "one event back, or N"),
+    "goto": ("goto 12|last|STEP[2]", "to an event, or to the end of a step"),
+    "into": ("into [2|STEP[2]]", "stay within a round of a loop, or go into a child execution"),
+    "out": ("out", "leave that round or child"),
+    "first": ("first EXPR", "to the first event after which this holds"),
+    "origin": ("origin EXPR", "where this value came from"),
+    "show": ("show [STEP[2]]", "everything at this event, or what one step got and gave"),
+    "print": ("print EXPR", "the whole value; also for names like `next`"),
+    "fork": ("fork [OPTIONS]", "a new execution from this event; see `fork --help`"),
+    "continue": ("continue [STEP[2]]", "let what is held run; --input VALUE is what it gets"),
+    "skip": ("skip [STEP[2]]", "leave a held step out; --value VALUE is its result"),
+    "help": ("help", "this list"),
+    "quit": ("quit", "or Ctrl-D; Ctrl-C only ends a request"),
+}
+_ALIASES: Final = {"n": "next", "b": "back", "p": "print", "q": "quit", "exit": "quit", "?": "help"}
+_NUMBER: Final = r"[0-9]{1,9}"
+_NAMED: Final = re.compile(rf"""(?:"([^"]+)"|'([^']+)'|(.+?)) *((?:\[{_NUMBER}\])*)""")
+
+
+class DebugCommandError(Exception):
+    """A line is no order, or there is nothing where it leads; the text says what to type."""
+
+
+@dataclass(frozen=True, slots=True)
+class StepTarget:
+    """A step, with as much of its round as was given: `discount[2]`."""
+
+    step: str
+    path: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class MoveCommand:
+    """So many events on; back if negative."""
+
+    by: int
+
+
+@dataclass(frozen=True, slots=True)
+class GotoCommand:
+    """None: the last event."""
+
+    target: int | StepTarget | None
+
+
+@dataclass(frozen=True, slots=True)
+class IntoCommand:
+    """A number is a round of the loop at hand; None: whatever is at hand."""
+
+    target: int | StepTarget | None
+
+
+@dataclass(frozen=True, slots=True)
+class ShowCommand:
+    """None: the whole moment."""
+
+    target: StepTarget | None
+
+
+@dataclass(frozen=True, slots=True)
+class ExpressionCommand:
+    """Something about an expression; `value`: it stands alone on its line."""
+
+    what: Literal["value", "print", "first", "origin"]
+    expression: str
+
+
+@dataclass(frozen=True, slots=True)
+class ForkCommand:
+    """`arguments` as a shell would give them."""
+
+    arguments: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class ResumeCommand:
+    """For steps that are held at breakpoints; `target` None: whatever is. `value`: JSON or `@FILE`, as it was typed."""
+
+    what: Literal["continue", "skip"]
+    target: StepTarget | None
+    value: str | None = None
+
+    @property
+    def option(self) -> str:
+        """That gives `value`."""
+        return "--input" if self.what == "continue" else "--value"
+
+
+DebugCommand = (
+    MoveCommand
+    | GotoCommand
+    | IntoCommand
+    | ShowCommand
+    | ExpressionCommand
+    | ForkCommand
+    | ResumeCommand
+    | Literal["out", "help", "quit"]
+)
+
+
+def parse_command(line: str) -> DebugCommand:
+    """Of a line that is not empty. Raises CannotDo."""
+    word, *others = line.split(None, 1)
+    rest = others[0].strip() if others else ""
+    match _ALIASES.get(word, word):
+        case "next" | "back" as way:
+            count = _number(rest or "1")
+            if not count:
+                raise _usage_error(way, line)
+            return MoveCommand(count if way == "next" else -count)
+        case "goto" if rest:
+            return GotoCommand(None if rest == "last" else _target(rest))
+        case "into":
+            return IntoCommand(_target(rest) if rest else None)
+        case "show":
+            return ShowCommand(parse_step_target(rest) if rest else None)
+        case "first" | "origin" | "print" as what if rest:
+            return ExpressionCommand(what, rest)
+        case "fork":
+            try:
+                return ForkCommand(tuple(shlex.split(rest)))
+            except ValueError as error:
+                raise DebugCommandError(
+                    f"the options of fork are read as by a shell: {str(error).lower()}"
+                ) from None
+        case "continue" | "skip" as verb:
+            return _parse_resume(ResumeCommand(verb, None), rest)
+        case "help":
+            return ForkCommand(("--help",)) if rest == "fork" else "help"
+        case "out" | "quit" as bare if not rest:
+            return bare
+        case known if known in HELP:
+            raise _usage_error(known, line)
+    return ExpressionCommand("value", line.strip())
+
+
+def suggest_command(expression: str) -> str | None:
+    """The command that may have been meant by what has failed as an expression."""
+    return next(iter(difflib.get_close_matches(expression.split()[0], HELP, n=1, cutoff=0.74)), None)
+
+
+def step_result_hint(expression: str, steps: Iterable[str]) -> str | None:
+    """What to type in place of an expression that begins with the id of a step: `discount[2].total`."""
+    found = re.match(rf"(\w+)((?:\[{_NUMBER}\])*)", expression)
+    if found is None or found[1] not in steps:
+        return None
+    there = f", after `goto {found[0]}`" if found[2] else ""
+    return f"the result of that step is `{field_of('node', found[1])}`{there}"
+
+
+def parse_step_target(text: str) -> StepTarget:
+    """`charge`, `discount[2]`, `"12"[0]`. Raises CannotDo."""
+    found = _NAMED.fullmatch(text)
+    if found is None:
+        raise DebugCommandError("name a step, such as charge or discount[2]")
+    return StepTarget(found[1] or found[2] or found[3], parse_round_path(found[4]))
+
+
+def parse_round_path(text: str) -> tuple[int, ...]:
+    """A round as an option has it: `2`, `2,0`, `2.0` or `[2][0]`. Raises ValueError."""
+    if not re.fullmatch(rf"(?:{_NUMBER}(?:[.,]{_NUMBER})*)?|(?:\[{_NUMBER}\])+", text):
+        raise ValueError(
+            f"{text!r} is no round: give numbers from 0, the outermost loop first, such as 2 or 2,0"
+        )
+    return tuple(map(int, re.findall(_NUMBER, text)))
+
+
+def completions(before: str, begun: str, *, steps: Iterable[str], inputs: Iterable[str]) -> list[str]:
+    """What the word `begun` may become; `before` is the line up to it."""
+    words = before.split()
+    if len(words) == 1 and words[0] in ("goto", "into", "show", "continue", "skip"):
+        known = [f'"{step}"' if step.isdigit() or step == "last" else step for step in steps]
+    else:
+        known = [field_of("node", step) for step in steps] + [field_of("inputs", name) for name in inputs]
+        if not words:
+            known += [f"{command} " for command in HELP]
+    return sorted({word for word in known if word.startswith(begun) and word.isprintable()})
+
+
+def field_of(of: str, name: str) -> str:
+    """`node.total`, or `node["my step"]`."""
+    return (
+        f"{of}.{name}"
+        if name.isascii() and name.isidentifier()
+        else f"{of}[{json.dumps(name, ensure_ascii=False)}]"
+    )
+
+
+def _parse_resume(bare: ResumeCommand, rest: str) -> ResumeCommand:
+    """The value is the rest of the line: JSON needs no quotes around it, and may have those of a shell."""
+    found = re.fullmatch(r"(.*?)(?:(?:^|\s)(--[a-z]+)(?:[=\s](.*))?)?", rest, re.DOTALL)
+    assert found is not None, "any text is a name"
+    name, option, value = found[1].strip(), found[2], (found[3] or "").strip()
+    if option is not None and (option != bare.option or not value):
+        raise DebugCommandError(
+            f"say `{HELP[bare.what][0]} [{bare.option} VALUE]`, with JSON or @FILE as VALUE"
+        )
+    if len(value) > 1 and value[0] == value[-1] == "'":
+        value = value[1:-1]
+    return ResumeCommand(
+        bare.what, parse_step_target(name) if name else None, None if option is None else value
+    )
+
+
+def _number(text: str) -> int | None:
+    return int(text) if re.fullmatch(_NUMBER, text) else None
+
+
+def _target(text: str) -> int | StepTarget:
+    number = _number(text)
+    return parse_step_target(text) if number is None else number
+
+
+def _usage_error(command: str, line: str) -> DebugCommandError:
+    return DebugCommandError(f"say `{HELP[command][0]}`; if this is an expression: print {line.strip()}")

@@ -1,0 +1,120 @@
+"""Steps of a live execution that are held at breakpoints: where the dialogue opens, and `continue` and `skip`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import Any, Final
+
+from cli.common.files import json_value
+from cli.debugging.paused_steps import BREAKPOINT, breakpoint_pause_text, steps_at_breakpoints
+from cli.debugging.time_travel import formatting
+from cli.debugging.time_travel.command_parser import DebugCommandError, ResumeCommand, StepTarget
+from cli.debugging.time_travel.navigation import DebuggerPosition
+from cli.debugging.time_travel.stepper import DebugReply, Stepper
+from cli.executions.write_advice import breakpoint_warning
+from cli.ui.output import abbreviate_list
+from thaiyyal.api.debugging.time_travel import ExecutionSnapshot
+from thaiyyal.client import Client
+
+CHOICES: Final = "look; then: continue, continue --input VALUE, skip, or fork"
+_named_max: Final = 10  # held steps, each on its line
+
+
+def is_paused_at(last: ExecutionSnapshot) -> bool:
+    """Is this the present of an execution of which something is held?"""
+    return last.at == last.events and bool(steps_at_breakpoints(last.execution))
+
+
+async def open_at_paused_step(
+    client: Client, last: ExecutionSnapshot, width: int | None
+) -> tuple[Stepper, list[str]]:
+    """Where `is_held_at`: at the first held step, and lines about all of them and what that one would get."""
+    paused = steps_at_breakpoints(last.execution)
+    id, first = last.execution.id, paused[0]
+    position = DebuggerPosition(id, last.at, first.path or None, first.id)
+    moment = await client.at(id, last.at, path=position.path, step=position.step)
+    reasons = [each for each in (await client.why(id))["reasons"] if each["code"] == BREAKPOINT]
+    lines = [formatting.escape_unprintable(breakpoint_pause_text(each)) for each in reasons[:_named_max]]
+    if len(paused) > len(lines) > 0:
+        lines.append(f"and {len(paused) - len(lines):,} more")
+    if moment.step_values is not None:
+        lines += formatting.pending_input_lines(moment.step_values, width)
+    return Stepper(position, moment), lines
+
+
+def value_argument(command: ResumeCommand) -> dict[str, Any]:
+    """As the argument of its call; empty without one. Raises click's errors."""
+    if command.value is None:
+        return {}
+    text = f"@{os.path.expanduser(command.value[1:])}" if command.value.startswith("@") else command.value
+    return {command.option.removeprefix("--"): json_value(text, command.option)}
+
+
+async def edit_warning(client: Client, execution_id: str, command: ResumeCommand) -> str:
+    """Return the warning for `continue --input`, or "" if the edit cannot repeat a write. Raises CannotDo."""
+    paused = [
+        StepTarget(step.id, step.path)
+        for step in steps_at_breakpoints(await client.get(execution_id, steps=True))
+    ]
+    if not paused:
+        return ""
+    [one] = _select_steps(paused, command)
+    return await breakpoint_warning(execution_id, one.step, one.path, client)
+
+
+async def resume_or_skip(
+    client: Client, execution_id: str, command: ResumeCommand, value: dict[str, Any]
+) -> DebugReply:
+    """What is held by now counts, whatever event one is at. Raises CannotDo, and what the client raises."""
+    now = await client.get(execution_id, steps=True)
+    paused = [StepTarget(step.id, step.path) for step in steps_at_breakpoints(now)]
+    if not paused:
+        raise DebugCommandError(f"no step is held at a breakpoint: the execution is {now.status}")
+    selected = _select_steps(paused, command)
+    if command.what == "skip":
+        after = await client.skip(execution_id, selected[0].step, path=selected[0].path, **value)
+        done = "is skipped"
+    else:
+        one = selected[0]
+        step = None if command.target is None and len(selected) > 1 else one.step
+        path = one.path if len(selected) == 1 else None
+        after = await client.breakpoints.go_on(execution_id, step=step, path=path, **value)
+        done = "go on" if len(selected) > 1 else "goes on with this input" if value else "goes on"
+    lines = [f"{_names(selected)} {done}; `goto last` shows how far the execution has come"]
+    if left := [each for each in paused if each not in selected]:
+        lines.append(f"still held: {_names(left)}")
+    return DebugReply([formatting.escape_unprintable(line) for line in lines], after.raw)
+
+
+async def paused_source_warning(client: Client, origin: str) -> str:
+    """What has to be known of an origin that is held; "": it is not."""
+    paused = [
+        StepTarget(step.id, step.path) for step in steps_at_breakpoints(await client.get(origin, steps=True))
+    ]
+    if not paused:
+        return ""
+    return formatting.escape_unprintable(
+        f"the origin stays as it is, and runs {_names(paused)} too when the breakpoint ends; "
+        f"if it should not: thaiyyal-node cancel {origin}"
+    )
+
+
+def _select_steps(paused: list[StepTarget], command: ResumeCommand) -> list[StepTarget]:
+    """One, or all rounds of one step, or all."""
+    target, selected = command.target, paused
+    if target is not None:
+        literal = formatting.format_step(target.step, target.path)  # an id may have brackets
+        selected = [each for each in paused if each == target or each.step == literal]
+        if not selected:
+            raise DebugCommandError(f"{literal} is not held at a breakpoint; held: {_names(paused)}")
+    if len(selected) > 1 and (command.what == "skip" or command.value is not None):
+        example = f"{command.what} {_names(selected[:1])}" + (
+            "" if command.value is None else f" {command.option} …"
+        )
+        raise DebugCommandError(f"{_names(selected)} are held: name one, as in `{example}`")
+    return selected
+
+
+def _names(steps: Sequence[StepTarget]) -> str:
+    return abbreviate_list(formatting.format_step(each.step, each.path) for each in steps)

@@ -1,0 +1,48 @@
+"""What `doctor` says of the streams of the audit log."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from cli.audit.streams import describe_stream_problems, lag_text, qualified_stream_name
+from cli.doctor.findings import HealthFinding
+from cli.ui.output import abbreviate_list
+from thaiyyal.api.audit.streams import Stream
+from thaiyyal.client import ApiError, Client
+
+lag_warn_s: Final = 900.0  # as the alert
+
+
+async def gather(client: Client) -> Sequence[Stream]:
+    """Who may not see them, or asks an older node, is told nothing about them."""
+    try:
+        return await client.audit.streams.list()
+    except ApiError:
+        return ()
+
+
+def findings(streams: Sequence[Stream]) -> list[HealthFinding]:
+    """One for each that is down or far behind, and one for the others."""
+    unhealthy = [each for each in streams if each["state"] == "down" or each["behind_s"] > lag_warn_s]
+    healthy = [
+        f"{qualified_stream_name(each)} is {each['state']}" for each in streams if each not in unhealthy
+    ]
+    return [
+        *map(_warning, unhealthy),
+        *([HealthFinding("audit streams", "ok", abbreviate_list(healthy))] if healthy else []),
+    ]
+
+
+def _warning(stream: Stream) -> HealthFinding:
+    name = qualified_stream_name(stream)
+    text = "; ".join(
+        [f"{name} is {stream['state']}, {lag_text(stream)} behind", *describe_stream_problems(stream)]
+    )
+    if stream["state"] == "paused":
+        advice = f"`thaiyyal-node audit stream resume {name}` lets it go on."
+    else:
+        advice = (
+            f"It goes on by itself, as long as the log is kept: `thaiyyal-node audit stream show {name}`."
+        )
+    return HealthFinding("audit streams", "warn", text, advice)

@@ -1,0 +1,706 @@
+"""`doctor`: is the cluster well? Questions over the API, then rules; each finding says what to do.
+
+`examine` is pure: `Facts` in, findings out. Everything that asks somebody is in `gather`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+from cli.analytics import health as analytics_health
+from cli.approvals.change_request_output import local_time_text
+from cli.common.node_calls import FAIL_FAST
+from cli.doctor import (
+    audit_checks,
+    audit_stream_checks,
+    blocker_checks,
+    region_checks,
+    step_checks,
+    trigger_checks,
+)
+from cli.doctor.findings import HealthFinding
+from cli.doctor.probes import closed_ports, data_directory, sync_s
+from cli.regions.output import name_text
+from cli.templates import origins
+from cli.ui.output import abbreviate_list, one_line
+from cli.ui.wait_notices import explained_waits
+from thaiyyal.api.approvals.decisions import ChangeRequest
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.api.integrations.packages import Package
+from thaiyyal.api.regions import RegionsOverview
+from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
+from thaiyyal.api.triggers.schedules import Calendar
+from thaiyyal.client import ApiError, Client, ClientError, RetrySettings
+
+clock_off_warn_s: Final = 2.0  # as `members` says it; a word of a busy node may be a second late
+certificate_left_warn: Final = timedelta(days=5)  # a sixth of the usual life
+lag_entries_warn: Final = 10_000
+calendar_left_warn: Final = timedelta(days=60)  # who knows the new closing days has to be asked
+sync_warn_s: Final = 0.02  # a disk that turns; an SSD takes 1 ms, one with a buffer less
+disk_free_warn_bytes: Final = 2 * 1024**3
+disk_free_fail_bytes: Final = 256 * 1024**2
+disk_free_warn_fraction: Final = 0.05
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthFacts:
+    """What was heard. `clocks`: node id -> seconds ahead of this machine, as far as nodes could be asked."""
+
+    status: Mapping[str, Any]
+    cluster: Cluster | None = None
+    cluster_error: str = ""
+    members: Sequence[Member] = ()
+    regions: RegionsOverview | None = None  # if a node names one
+    clocks: Mapping[str, float] = field(default_factory=dict)
+    clock_errors: Mapping[str, str] = field(default_factory=dict)
+    statuses: Mapping[str, Mapping[str, Any]] = field(
+        default_factory=dict
+    )  # of the nodes that could be asked
+    ports: Mapping[str, str] = field(
+        default_factory=dict
+    )  # of nodes that are up -> why closed from here; "": open
+    sync_s: float | None = None  # a small write with its sync, when the data directory is on this machine
+    now: datetime = field(default_factory=lambda: datetime.now(UTC))
+    calendars: Sequence[Calendar] = ()
+    packages: Sequence[Package] = ()
+    triggers: Mapping[str, MessageTriggerStatus] = field(default_factory=dict)
+    template_workflows: Sequence[Mapping[str, Any]] = ()  # the workflows that are made from templates
+    blockers: Mapping[str, Any] | None = None
+    change_requests: Sequence[ChangeRequest] = ()  # those that have not ended
+    urgent: Sequence[ChangeRequest] = ()  # calls that went before their agreement, which is missing
+    suspended: Sequence[str] = ()  # the IDs of suspended API tokens and temporary grants
+    egress_log: step_checks.EgressLogResponse | None = None  # with what steps were refused of late
+    audit: Mapping[str, Any] | None = None
+    streams: Sequence[Mapping[str, Any]] = ()  # of the audit log
+    analytics: analytics_health.AnalyticsHealth = field(default_factory=analytics_health.AnalyticsHealth)
+    disk: tuple[int, int] | None = None  # free, total bytes of the data directory, when it is on this machine
+
+
+# A cluster without a leader says so after some seconds; that is the finding, and nothing to wait out.
+_RETRY_ONCE: Final = RetrySettings(attempts_max=2, delay_max_s=0.1, answer_timeout_s=15.0)
+
+
+async def gather(addresses: Sequence[str]) -> HealthFacts:
+    """Everything that the rules need. Raises Unreachable when no node answers at all."""
+    async with Client(addresses) as client, explained_waits(client):
+        status = await client.status()
+    statuses = {str(status.get("node_id", "")): status}
+    try:
+        async with Client(addresses, retry=_RETRY_ONCE) as client, explained_waits(client):
+            cluster = await client.cluster.view()
+            members = await client.cluster.members()
+            regions = await region_checks.gather(client, members)
+            calendars, requests = await _calendars(client), await _change_requests(client)
+            egress_log = await _egress_log(client) if cluster.leader_id is not None else None
+            packages = await _packages(client) if cluster.leader_id is not None else ()
+            triggers = await trigger_checks.gather(client) if cluster.leader_id is not None else {}
+            template_workflows = await origins.gather(client) if cluster.leader_id is not None else ()
+            audit = await _audit(client) if cluster.leader_id is not None else None
+            streams = await audit_stream_checks.gather(client) if audit is not None else ()
+            leads = cluster.leader_id is not None
+            blockers = await blocker_checks.gather(client) if leads else None
+            suspended = await _suspended(client) if leads else ()
+            analytics = await analytics_health.gather(client) if leads else analytics_health.AnalyticsHealth()
+    except ClientError as error:
+        why = (error.detail or error.title) if isinstance(error, ApiError) else str(error)
+        return HealthFacts(status=status, statuses=statuses, cluster_error=why, disk=_disk(status))
+    offsets = await asyncio.gather(
+        *(_measure_clock_offset(member, statuses) for member in members if member.status == "up")
+    )
+    clocks = {node_id: found for node_id, found in offsets if isinstance(found, float)}
+    errors = {node_id: found for node_id, found in offsets if isinstance(found, str)}
+    return HealthFacts(
+        status=status,
+        cluster=cluster,
+        members=members,
+        regions=regions,
+        clocks=clocks,
+        clock_errors=errors,
+        calendars=calendars,
+        packages=packages,
+        triggers=triggers,
+        template_workflows=template_workflows,
+        blockers=blockers,
+        change_requests=requests,
+        suspended=suspended,
+        urgent=[each for each in requests if each.urgent],
+        egress_log=egress_log,
+        audit=audit,
+        streams=streams,
+        analytics=analytics,
+        statuses=statuses,
+        ports=await closed_ports(members),
+        sync_s=await asyncio.to_thread(sync_s, directory) if (directory := data_directory(status)) else None,
+        disk=_disk(status),
+    )
+
+
+async def _calendars(client: Client) -> Sequence[Calendar]:
+    """Those that schedules go by. Who may not see them, or asks an older node, is told nothing about them."""
+    try:
+        return [calendar for calendar in await client.calendars.list() if calendar.schedules]
+    except ApiError:
+        return ()
+
+
+async def _packages(client: Client) -> Sequence[Package]:
+    try:
+        return await client.packages.list()
+    except ApiError:
+        return ()
+
+
+async def _change_requests(client: Client) -> Sequence[ChangeRequest]:
+    try:
+        calls, _ = await client.decisions.list()
+    except ApiError:
+        return ()
+    return [each for each in calls if not each.has_ended]
+
+
+async def _suspended(client: Client) -> Sequence[str]:
+    """Return the IDs of the suspended tokens and grants, or nothing if the caller may not list them."""
+    try:
+        tokens, grants = await client.access.tokens(), await client.access.grants()
+    except ApiError:
+        return ()
+    return [each.id for each in tokens if each.suspended] + [
+        each["id"] for each in grants if each.get("suspended")
+    ]
+
+
+async def _egress_log(client: Client) -> step_checks.EgressLogResponse | None:
+    try:
+        return await client.access.reach(since_s=step_checks.DENIAL_WINDOW_S, refused=True)
+    except ApiError:
+        return None
+
+
+async def _audit(client: Client) -> Mapping[str, Any] | None:
+    try:
+        return await client.audit.status()
+    except ApiError:
+        return None
+
+
+async def _measure_clock_offset(
+    member: Member, statuses: dict[str, Mapping[str, Any]]
+) -> tuple[str, float | str]:
+    """Seconds that a node's clock is ahead of ours, less half the way there and back; or why it is not known. What it
+    says of itself goes into `statuses`."""
+    if not member.api_address:
+        return member.id, "its API address is not known"
+    once = RetrySettings(attempts_max=1, connect_timeout_s=1.0, answer_timeout_s=FAIL_FAST.answer_timeout_s)
+    try:
+        async with Client(member.api_address, retry=once) as client:
+            status = await client.status()  # the connection is made before the clock is read
+            sent_at = time.time()
+            response = await client.cluster.view()
+            received_at = time.time()
+    except (ClientError, ValueError) as error:
+        return member.id, str(error)
+    if response.answered_by != member.id:
+        return member.id, f"{member.api_address} is not its API seen from here"
+    statuses[member.id] = status
+    return member.id, datetime.fromisoformat(response.time).timestamp() - (sent_at + received_at) / 2
+
+
+def _disk(status: Mapping[str, Any]) -> tuple[int, int] | None:
+    """Free and total bytes, when the node that answers keeps its data on this machine."""
+    directory = data_directory(status)
+    try:
+        usage = shutil.disk_usage(directory) if directory is not None else None
+    except OSError:
+        return None
+    return (usage.free, usage.total) if usage is not None else None
+
+
+def examine(facts: HealthFacts) -> list[HealthFinding]:
+    """One finding per check, worst things first in the order of the checks."""
+    found = [_check_ready(facts)]
+    if facts.regions is not None and facts.regions.silent:  # all else would be told as a failure
+        return found + region_checks.findings(facts.regions, (), facts.now)
+    caution = region_checks.partition_warning(facts.members, str(facts.status.get("region") or ""))
+    if facts.cluster is None:
+        found.append(
+            HealthFinding(
+                "cluster",
+                "fail",
+                facts.cluster_error or "nothing is known",
+                f"{caution}Start the missing voters; a majority of them has to reach each other. When they are gone "
+                "for good: `thaiyyal-node recover --single` on the node with the newest data "
+                "(docs/features/backup.md).",
+            )
+        )
+    else:
+        is_drilled = region_checks.is_only_the_drill(facts.regions)
+        found += [_check_leader(facts.cluster, caution), _check_voters(facts.cluster, is_drilled=is_drilled)]
+        found += [
+            *region_checks.findings(facts.regions, facts.members, facts.now),
+            _check_stuck_executions(facts.cluster),
+        ]
+        found += [_check_key_rotation(facts.cluster)] if facts.cluster.trust else []
+    queues = _check_queues(facts)
+    found += [
+        _check_rescued_attempts(facts),
+        _check_members(facts),
+        _check_certificates(facts),
+        _check_versions(facts),
+        _check_python(facts),
+        step_checks.check_python_steps(facts.statuses, facts.egress_log, facts.packages),
+        *step_checks.check_sandbox(facts.members, facts.statuses, facts.egress_log),
+        *step_checks.check_resource_limits(facts.members),
+        *step_checks.check_denials(facts.egress_log),
+        *step_checks.check_packages(facts.packages),
+        _check_replication_lag(facts),
+        queues,
+        *blocker_checks.findings(
+            facts.blockers,
+            facts.statuses,
+            facts.change_requests,
+            queues_reported=queues.verdict == "warn",
+        ),
+        _check_clocks(facts),
+    ]
+    found += [_check_calendars(facts)] if facts.calendars else []
+    found += trigger_checks.findings(facts.triggers)
+    found += origins.findings(facts.template_workflows)
+    found += [_check_urgent_changes(facts)] if facts.urgent else []
+    found += [_check_suspended_access(facts)] if facts.suspended else []
+    found += audit_checks.findings(facts.audit, facts.now) + audit_stream_checks.findings(facts.streams)
+    working = [member for member in facts.members if member.status == "up" and not member.witness]
+    alike = [member.id for member in working if member.version == facts.status.get("version")]
+    found += analytics_health.findings(facts.analytics, facts.now, alike)
+    found += [_check_ports(facts), _check_disk_speed(facts), _check_disk_space(facts)]
+    return found
+
+
+def _check_suspended_access(facts: HealthFacts) -> HealthFinding:
+    return HealthFinding(
+        "access",
+        "warn",
+        f"API tokens or temporary grants are suspended after a restore or recovery: {abbreviate_list(facts.suspended)}",
+        "Review `thaiyyal-node access list` and `access grants`. Then run `access confirm ID` or `access revoke ID`.",
+    )
+
+
+def _check_ready(facts: HealthFacts) -> HealthFinding:
+    version = facts.status.get("version", "?")
+    node_id = facts.status.get("node_id") or "the node"
+    if facts.status.get("ready"):
+        return HealthFinding("node", "ok", f"{node_id} answers, version {version}")
+    reason = facts.status.get("reason", "not ready")
+    return HealthFinding(
+        "node", "warn", f"{node_id} takes no starts: {reason}", "Wait, or look into its log."
+    )
+
+
+def _has_leader(facts: HealthFacts) -> bool:
+    """Does somebody lead, and answer? Only then are the counts and the states of nodes more than one node's sight."""
+    return facts.cluster is not None and facts.cluster.leader_id is not None
+
+
+def _unknown(check: str) -> HealthFinding:
+    return HealthFinding(check, "unknown", "not known: only a leader can tell, and nobody leads")
+
+
+def _check_leader(cluster: Cluster, caution: str) -> HealthFinding:
+    if cluster.leader_id is None:
+        seen = f"{cluster.answered_by or 'the node'} sees {cluster.voters_live} of {cluster.voters} voters"
+        return HealthFinding(
+            "leader",
+            "fail",
+            f"nobody leads; {seen}",
+            f"{caution}Start the missing voters, and look whether they reach each other on their cluster ports (TCP "
+            "and UDP). When they are gone for good: `thaiyyal-node recover --single` on the node with the newest data "
+            "(docs/features/backup.md).",
+        )
+    return HealthFinding("leader", "ok", f"{cluster.leader_id} leads in term {cluster.term}")
+
+
+def _check_voters(cluster: Cluster, *, is_drilled: bool = False) -> HealthFinding:
+    check, losses = "losses survived", cluster.losses_survived
+    live = f"{cluster.voters_live} of {cluster.voters} voters live"
+    if cluster.voters != cluster.voters_wanted:
+        live += f", and {cluster.voters_wanted} are wanted"
+    coming = f" Under way: {cluster.next}." if cluster.next and cluster.leader_id is not None else ""
+    if cluster.leader_id is None:
+        return HealthFinding(
+            check, "fail", "nobody leads, so nothing can be decided", "Bring back a leader, as above."
+        )
+    if losses < 0:
+        return HealthFinding(
+            check, "fail", f"there is no majority: {live}", "Start the missing voters." + coming
+        )
+    if is_drilled and cluster.voters_live < cluster.voters:
+        return HealthFinding(check, "ok", f"{live}; the others are silent in a drill")
+    if losses == 0:
+        more = "Start the voters that are down, or let more nodes join: `thaiyyal-node token create`."
+        return HealthFinding(check, "warn", f"the loss of any voter stops the cluster: {live}", more + coming)
+    survived = f"{losses} {'voter' if losses == 1 else 'voters'} may be lost"
+    if cluster.voters_live < cluster.voters:
+        more = "Start the voters that are down, or `thaiyyal-node remove` them."
+        return HealthFinding(check, "warn", f"{survived}, but only {live}", more + coming)
+    return HealthFinding(check, "ok", f"{survived}: {live}")
+
+
+def _check_stuck_executions(cluster: Cluster) -> HealthFinding:
+    count = cluster.executions_without_next_step
+    if count is None:
+        return _unknown("stuck executions")
+    if count:
+        return HealthFinding(
+            "stuck executions",
+            "fail",
+            f"{count} of {cluster.executions_live} executions have no next step",
+            "This is a fault of ours: please report it with the leader's log. After"
+            " `thaiyyal-node transfer-leadership` "
+            "the next leader looks at all of them.",
+        )
+    return HealthFinding(
+        "stuck executions", "ok", f"none of {cluster.executions_live} executions lacks a next step"
+    )
+
+
+def _leader_engine_stats(facts: HealthFacts) -> Mapping[str, Any]:
+    """The figures of the one that leads, as far as the node that answered has them; else its own."""
+    leader = facts.status.get("leader")
+    engine = leader.get("engine") if isinstance(leader, Mapping) else None
+    engine = engine if isinstance(engine, Mapping) else facts.status.get("engine")
+    return engine if isinstance(engine, Mapping) else {}
+
+
+def _check_rescued_attempts(facts: HealthFacts) -> HealthFinding:
+    if not _has_leader(facts):
+        return _unknown("rescued attempts")
+    count = _leader_engine_stats(facts).get("attempts_rescued_total")
+    if count is None:
+        return HealthFinding("rescued attempts", "unknown", "not known: the leader's figures did not come")
+    if count:
+        return HealthFinding(
+            "rescued attempts",
+            "warn",
+            f"{count} attempts were found without a worker and handed out again",
+            "Nothing is lost. Please report it with the leader's log: it should not happen.",
+        )
+    return HealthFinding("rescued attempts", "ok", "no attempt was found without a worker")
+
+
+def _check_members(facts: HealthFacts) -> HealthFinding:
+    if not facts.members:
+        return HealthFinding("nodes", "unknown", "not known: no node told who the members are")
+    away = region_checks.unavailable_regions(facts.regions)
+    members = [member for member in facts.members if member.region not in away]
+    unhealthy = [member for member in members if member.status in ("down", "deaf", "unknown")]
+    here = (
+        ""
+        if _has_leader(facts) or facts.cluster is None
+        else f" (as {facts.cluster.answered_by or 'the node'} sees it)"
+    )
+    if not unhealthy:
+        on_the_way = [member for member in members if member.status == "joining" or member.draining]
+        also = f", {len(on_the_way)} joining or draining" if on_the_way else ""
+        count = "1 node, and it is up" if len(members) == 1 else f"{len(members)} nodes, none down"
+        outside = f"outside of {abbreviate_list(map(name_text, away))}: " if away else ""
+        return HealthFinding("nodes", "ok", f"{outside}{count}{also}{here}")
+    texts = [
+        f"{member.id} at {member.address} is {'not known' if member.status == 'unknown' else member.status}"
+        f"{f' ({member.detail})' if member.detail else ''}"
+        for member in unhealthy
+    ]
+    advice = []
+    if any(member.status in ("down", "unknown") for member in unhealthy):
+        advice.append("Start what is down; what does not come back: `thaiyyal-node remove NODE`.")
+    if any(member.status == "deaf" for member in unhealthy):
+        advice.append(
+            "A deaf node lives, and its TCP cluster port does not answer: look at firewalls and at its load."
+        )
+    return HealthFinding("nodes", "warn", "; ".join(texts) + here, " ".join(advice))
+
+
+def _check_key_rotation(cluster: Cluster) -> HealthFinding:
+    advice = "It goes on by itself; a node that is away has to come back for it, or be removed."
+    return HealthFinding("keys", "warn" if "(away)" in cluster.trust else "ok", cluster.trust, advice)
+
+
+def _check_certificates(facts: HealthFacts) -> HealthFinding:
+    """Of nodes that are up: who is away tells nobody, and renews when it is back."""
+    if not _has_leader(facts):
+        return _unknown("certificates")
+    ends = {
+        member.id: datetime.fromisoformat(member.certificate_expires_at)
+        for member in facts.members
+        if member.certificate_expires_at is not None and member.status == "up"
+    }
+    if not ends:
+        return HealthFinding("certificates", "unknown", "not known: the nodes have not told this leader yet")
+    first = min(ends, key=lambda node_id: ends[node_id])
+    left = ends[first] - facts.now
+    text = f"the first one to end is that of {first}, on {ends[first]:%Y-%m-%d %H:%M} UTC"
+    if left < certificate_left_warn:
+        return HealthFinding(
+            "certificates",
+            "warn",
+            text,
+            "It should have been renewed by now: its log says why not (security.renewal_failed).",
+        )
+    return HealthFinding("certificates", "ok", f"{text}; they renew themselves")
+
+
+def _check_versions(facts: HealthFacts) -> HealthFinding:
+    versions = sorted(
+        {member.version for member in facts.members if member.version},
+        key=lambda version: [(len(part), part) for part in version.split(".")],
+    )
+    if len(versions) > 1:
+        return HealthFinding(
+            "versions",
+            "warn",
+            f"mixed: {', '.join(versions)}",
+            "Finish the upgrade; neighbours in version work together.",
+        )
+    if not versions:
+        return HealthFinding("versions", "unknown", "not known: no node told who the members are")
+    return HealthFinding("versions", "ok", f"all nodes have {versions[0]}")
+
+
+def _check_python(facts: HealthFacts) -> HealthFinding:
+    interpreters = {
+        node_id: status["python"]
+        for node_id, status in sorted(facts.statuses.items())
+        if isinstance(status.get("python"), Mapping)
+    }
+    if not interpreters:
+        return HealthFinding("python", "unknown", "not known: the nodes that could be asked do not tell")
+    slow = {node_id: python for node_id, python in interpreters.items() if not python["fast"]}
+    if slow:
+        which = ", ".join(f"{python['version']} on {node_id}" for node_id, python in slow.items())
+        return HealthFinding(
+            "python",
+            "unknown",
+            f"{_builds(slow) if slow == interpreters else which}, "
+            "built without optimisation: the node is about 1.3 times "
+            "as fast on Debian's or in the single file",
+            "Run the single file, which brings a fast one. Or install into an environment of the distribution's "
+            "Python, or compile yours with --enable-optimizations (docs/installing.md).",
+        )
+    return HealthFinding("python", "ok", f"{_builds(interpreters)}, built with optimisation")
+
+
+def _builds(interpreters: Mapping[str, Mapping[str, Any]]) -> str:
+    builds = {
+        f"{python['version']}{' of the single file' if python.get('single_file') else ''}"
+        for python in interpreters.values()
+    }
+    return ", ".join(sorted(builds))
+
+
+def _check_replication_lag(facts: HealthFacts) -> HealthFinding:
+    if not _has_leader(facts):
+        return _unknown("replication")
+    lags = {
+        member.id: member.lag_entries
+        for member in facts.members
+        if member.lag_entries is not None and member.status == "up"
+    }
+    behind = {node_id: lag for node_id, lag in lags.items() if lag > lag_entries_warn}
+    if behind:
+        texts = [f"{node_id} is {lag} entries behind" for node_id, lag in sorted(behind.items())]
+        return HealthFinding(
+            "replication",
+            "warn",
+            "; ".join(texts),
+            "It catches up by itself; if not, look at its disk and network.",
+        )
+    if not lags:
+        return HealthFinding("replication", "ok", "no other node holds the log")
+    most = max(lags.values())
+    text = f"nobody is more than {most} entries behind" if most else "every copy of the log is complete"
+    return HealthFinding("replication", "ok", text)
+
+
+def _check_queues(facts: HealthFacts) -> HealthFinding:
+    if not _has_leader(facts):
+        return _unknown("queues")
+    reasons = _leader_engine_stats(facts).get("waiting_reasons")
+    if reasons is None:
+        queued = facts.cluster.tasks_queued if facts.cluster is not None else None
+        if queued is None:
+            return _unknown("queues")
+        return HealthFinding("queues", "ok", f"{queued} tasks wait for a free slot")
+    unfit = [
+        reason for reason in _reasons(reasons) if reason.get("workers_fitting") == 0 and reason.get("waiting")
+    ]
+    if unfit:
+        texts = [
+            f"{reason['waiting']} tasks of queue {reason.get('queue') or 'default'}{_labels_text(reason)}"
+            + f" in region {one_line(str(reason.get('region')))}" * bool(reason.get("region"))
+            + _size_text(reason)
+            + " that need walls" * bool(reason.get("needs_walls"))
+            + f" with steps of {reason.get('package')}" * bool(reason.get("package"))
+            for reason in unfit
+        ]
+        found = HealthFinding(
+            "queues",
+            "warn",
+            f"nobody can take {'; '.join(texts)}",
+            "Start a node with these queues and labels (`start --queues … --labels …`)."
+            + " `regions` tells which are there (`start --region …`)."
+            * any(each.get("region") for each in unfit)
+            + " `members` tells what nodes offer (`start --resources …`)." * any(map(_size_text, unfit))
+            + " `members` tells which nodes have walls." * any(each.get("needs_walls") for each in unfit)
+            + " `packages show` tells why nodes lack a package." * any(each.get("package") for each in unfit),
+        )
+        return region_checks.adjust_for_drill(found, facts.regions, [each.get("region") for each in unfit])
+    return HealthFinding("queues", "ok", "every waiting task has a node that can take it")
+
+
+def _reasons(reasons: Any) -> list[Mapping[str, Any]]:
+    return [reason for reason in reasons if isinstance(reason, Mapping)] if isinstance(reasons, list) else []
+
+
+def _size_text(reason: Mapping[str, Any]) -> str:
+    return f" that ask for {one_line(str(reason['size']))}" if reason.get("size") else ""
+
+
+def _labels_text(reason: Mapping[str, Any]) -> str:
+    labels = reason.get("labels")
+    if not isinstance(labels, Mapping) or not labels:
+        return ""
+    return " with " + ",".join(f"{name}={value}" for name, value in sorted(labels.items()))
+
+
+def _check_clocks(facts: HealthFacts) -> HealthFinding:
+    """How far each is from the median of the voters' clocks: by the leader's word, else as asked from here."""
+    off = {m.id: m.clock_ahead_s for m in facts.members if m.clock_ahead_s is not None}
+    voters = {member.id for member in facts.members if member.vote in ("leader", "voter")}
+    measured = [id for id in facts.clocks if id in voters] or list(facts.clocks)
+    medians = sorted(
+        facts.clocks[id] - off.get(id, 0.0) for id in measured
+    )  # all the same, where the leader has told
+    off = {id: ahead - medians[(len(medians) - 1) // 2] for id, ahead in facts.clocks.items()} | off
+    unmeasured = sorted(facts.clock_errors.keys() - off.keys())
+    also = f"; not asked: {', '.join(unmeasured)}" if unmeasured else ""
+    if len(off) < 2 and len(facts.members) == 1:
+        return HealthFinding("clocks", "ok", "there is only one clock")
+    if len(off) < 2:
+        members = f"{len(off)} of {len(facts.members)} nodes" if facts.members else "no node"
+        return HealthFinding("clocks", "unknown", f"not compared: {members} could be asked from here{also}")
+    wrong = [
+        f"{id} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'} the voters' median"
+        for id, ahead in sorted(off.items())
+        if abs(ahead) > clock_off_warn_s
+    ]
+    if wrong:
+        return HealthFinding(
+            "clocks",
+            "warn",
+            "; ".join(wrong) + also,
+            "Timers do not mind. `until` and schedules go by the median of the voters' clocks, which another wrong one "
+            "may move: run chrony or ntpd.",
+        )
+    spread = max(off.values()) - min(off.values())
+    return HealthFinding("clocks", "ok", f"{len(off)} nodes within {spread * 1000:.0f} ms{also}")
+
+
+def _check_urgent_changes(facts: HealthFacts) -> HealthFinding:
+    texts = [
+        f"{each.id} ({each.operation}, {each.thing}) by {each.by}: {each.urgent}; due by {local_time_text(each.until)}"
+        for each in facts.urgent
+    ]
+    return HealthFinding(
+        "agreements",
+        "warn",
+        f"carried out as urgent, and nobody has agreed yet: {abbreviate_list(texts)}",
+        f"Look at what was done: `thaiyyal-node decisions show {facts.urgent[0].id}`, then agree or refuse.",
+    )
+
+
+def _check_calendars(facts: HealthFacts) -> HealthFinding:
+    """Are they known for long enough? Only where schedules go by them."""
+    ends = {calendar.name: calendar.definition.get("until") for calendar in facts.calendars}
+    last = f"{facts.now + calendar_left_warn:%F}"
+    expiring = [calendar for calendar in facts.calendars if (ends[calendar.name] or last) < last]
+    if expiring:
+        texts = [
+            f"{calendar.name}: known until {ends[calendar.name]} only (schedules: "
+            f"{abbreviate_list(calendar.schedules)})"
+            for calendar in expiring
+        ]
+        return HealthFinding(
+            "closed days",
+            "warn",
+            "; ".join(texts),
+            f"Put it again with those that come after: `thaiyyal-node calendars put {expiring[0].name} …`.",
+        )
+    first = min(filter(None, ends.values()), default="")
+    return HealthFinding(
+        "closed days", "ok", f"known until {first} or longer" if first else "no calendar ends"
+    )
+
+
+def _check_ports(facts: HealthFacts) -> HealthFinding:
+    """Where one kind of port is closed on every node, this machine is not meant to reach it."""
+    open_kinds = {endpoint.split()[0] for endpoint, why in facts.ports.items() if not why}
+    tried = {endpoint: why for endpoint, why in facts.ports.items() if endpoint.split()[0] in open_kinds}
+    if not tried:
+        why = "none takes connections from this machine" if facts.ports else "no node's ports are known"
+        return HealthFinding("ports", "unknown", why)
+    closed = {endpoint: why for endpoint, why in tried.items() if why}
+    if closed:
+        return HealthFinding(
+            "ports",
+            "warn",
+            "; ".join(f"{endpoint}: {why}" for endpoint, why in sorted(closed.items())),
+            "From other nodes the cluster port must be open for TCP and UDP, for clients the API port: look at "
+            "firewalls, and at `--advertise` and `--api` of that node.",
+        )
+    return HealthFinding("ports", "ok", f"{len(tried)} ports take connections from here")
+
+
+def _check_disk_speed(facts: HealthFacts) -> HealthFinding:
+    took = facts.sync_s
+    if took is None:
+        return HealthFinding(
+            "disk speed",
+            "unknown",
+            "not measured: the node's data directory is not on this machine, or not yours",
+        )
+    text = f"a small write is on the disk after {took * 1000:.1f} ms"
+    if took > sync_warn_s:
+        return HealthFinding(
+            "disk speed",
+            "warn",
+            text,
+            "Each start and each result waits for one: put the data directory on a local SSD, away from other writers.",
+        )
+    return HealthFinding("disk speed", "ok", text)
+
+
+def _check_disk_space(facts: HealthFacts) -> HealthFinding:
+    raft = facts.status.get("raft")
+    if isinstance(raft, Mapping) and raft.get("storage_full"):
+        return HealthFinding(
+            "disk",
+            "fail",
+            "the log's disk is full: nothing is accepted",
+            "Free space; the node goes on by itself.",
+        )
+    if facts.disk is None:
+        return HealthFinding(
+            "disk", "unknown", "not checked: the node's data directory is not on this machine, or not yours"
+        )
+    free, total = facts.disk
+    text = f"{free / 1024**3:.1f} of {total / 1024**3:.0f} GiB free under {facts.status.get('data_dir')}"
+    advice = "Free space, or move the data directory to a bigger disk."
+    if free < disk_free_fail_bytes:
+        return HealthFinding("disk", "fail", text, advice)
+    if free < disk_free_warn_bytes or free < total * disk_free_warn_fraction:
+        return HealthFinding("disk", "warn", text, advice)
+    return HealthFinding("disk", "ok", text)

@@ -1,0 +1,76 @@
+"""Check a live cluster: leader, fault tolerance, blocked starts, nodes, versions, clocks, disk.
+
+Each finding says what to do. Exit status 1 when a check fails.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Final
+
+import click
+from rich.text import Text
+
+from cli.common import exits
+from cli.common.options import json_option, node_option
+from cli.doctor.cluster_checks import examine, gather
+from cli.doctor.findings import HealthFinding
+from cli.ui.hints import with_program_name
+from cli.ui.output import out_console, plain_table, print_json
+
+SECTION = "Operate a cluster"
+ORDER = 40
+
+_VERDICT_SYMBOLS: Final = {
+    "ok": ("✓", "green"),
+    "warn": ("!", "yellow"),
+    "fail": ("✗", "red"),
+    "unknown": ("?", "yellow"),
+}
+
+
+@click.command()
+@click.option("--strict", is_flag=True, help="Exit status 1 for warnings too.")
+@click.option(
+    "--chaos",
+    is_flag=True,
+    help="Instead: start a throw-away cluster here, break it in four ways, and count what was lost or done twice.",
+)
+@node_option
+@json_option
+def command(strict: bool, chaos: bool, addresses: list[str], as_json: bool) -> None:
+    if chaos:
+        from cli.server.chaos.faults import run_chaos
+
+        run_chaos(as_json=as_json)
+        return
+    findings = examine(asyncio.run(gather(addresses)))
+    worst = "fail" if any(found.verdict == "fail" for found in findings) else "warn"
+    bad = [found for found in findings if found.verdict in ("warn", "fail")]
+    if as_json:
+        print_json({"well": not bad, "findings": [asdict(found) for found in findings]})
+    else:
+        _print(findings)
+    if bad and (worst == "fail" or strict):
+        raise SystemExit(exits.NOT_OK)
+
+
+def _print(findings: Sequence[HealthFinding]) -> None:
+    console = out_console()
+    console.print(
+        plain_table(
+            ("", "CHECK", "DETAIL"),
+            [(Text(*_VERDICT_SYMBOLS[found.verdict]), found.check, found.text) for found in findings],
+        )
+    )
+    if all(found.verdict in ("ok", "unknown") for found in findings):
+        console.print(Text("the cluster is well", style="green"))
+    advice = [found for found in findings if found.what_to_do and found.verdict != "ok"]
+    for found in advice:
+        console.print(
+            Text.assemble(
+                (f"{found.check}: ", _VERDICT_SYMBOLS[found.verdict][1]), with_program_name(found.what_to_do)
+            )
+        )

@@ -1,0 +1,79 @@
+"""What `doctor` tries out itself: how quick the disk is, and which ports take connections from here."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import statistics
+import time
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from cli.common.addresses import parse_address
+from thaiyyal.api.cluster import Member
+
+_syncs: Final = 20
+_block: Final = b"\0" * 4096
+connect_timeout_s: Final = 1.0
+
+
+def data_directory(status: Mapping[str, Any]) -> Path | None:
+    """Where the node that told this `status` keeps its data, if that is on this machine and ours to read: there is its
+    id. Its address does not tell: it may listen on all of them, or be reached through a tunnel."""
+    directory = Path(str(status.get("data_dir", "")))
+    for name in ("raft/node_id", "node_id"):
+        try:
+            known = (directory / name).read_text(errors="replace").strip()
+        except OSError:
+            continue
+        return directory if known == status.get("node_id") else None
+    return None
+
+
+def sync_s(directory: Path) -> float | None:
+    """What a write of 4 KiB with its sync takes on the directory's disk: the median of twenty. None: not to be known
+    here."""
+    path = directory / f".doctor-{os.getpid()}"
+    took = []
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except OSError:
+        return None
+    try:
+        for _ in range(_syncs):
+            started = time.perf_counter()
+            os.write(descriptor, _block)
+            os.fdatasync(descriptor)
+            took.append(time.perf_counter() - started)
+    except OSError:
+        return None
+    finally:
+        os.close(descriptor)
+        path.unlink()
+    return statistics.median(took)
+
+
+async def closed_ports(members: Iterable[Member]) -> dict[str, str]:
+    """Ports of nodes that are up -> why they take no connection from this machine; "" for those that do."""
+    endpoints = [
+        f"{what} port {address} of {member.id}"
+        for member in members
+        if member.status == "up"
+        for what, address in (("cluster", member.address), ("API", member.api_address))
+        if address
+    ]
+    return dict(await asyncio.gather(*map(_try_connect, endpoints)))
+
+
+async def _try_connect(endpoint: str) -> tuple[str, str]:
+    try:
+        async with asyncio.timeout(connect_timeout_s):
+            _, writer = await asyncio.open_connection(*parse_address(endpoint.split()[2]))
+            writer.close()
+            await writer.wait_closed()
+    except TimeoutError:
+        return endpoint, "no answer"
+    except (OSError, ValueError) as error:
+        return endpoint, getattr(error, "strerror", None) or str(error)
+    return endpoint, ""

@@ -1,0 +1,144 @@
+"""What `doctor` says about regions. Nothing where no node names one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Final
+
+from cli.doctor.findings import HealthFinding
+from cli.regions.output import (
+    drill_command,
+    drill_line,
+    home_without_leader,
+    name_text,
+    undrain_command,
+    verdict_line,
+)
+from cli.ui.output import abbreviate_list, age_text, one_line
+from node.sites import MAY_BE_CUT_OFF
+from thaiyyal.api.cluster import Member
+from thaiyyal.api.regions import Region, RegionsOverview
+from thaiyyal.client import ApiError, Client
+
+drain_forgotten_after: Final = timedelta(hours=12)  # maintenance takes a night at most
+
+
+async def gather(client: Client, members: Sequence[Member]) -> RegionsOverview | None:
+    """A cluster without regions is not asked; a node of an earlier release tells nothing."""
+    if not any(member.region for member in members):
+        return None
+    try:
+        return await client.regions.view()
+    except ApiError:
+        return None
+
+
+def unavailable_regions(view: RegionsOverview | None) -> list[str]:
+    """Regions that are told of as a whole, so that their nodes need not be."""
+    return [] if view is None else [each.name for each in view.regions if each.status in ("down", "silent")]
+
+
+def partition_warning(members: Sequence[Member], here: str) -> str:
+    """Said before a recovery is named. `here`: the region of the node that was asked, if it knows no members."""
+    is_spread = len({member.region for member in members}) > 1 if members else bool(here)
+    return f"{MAY_BE_CUT_OFF} " if is_spread else ""
+
+
+def is_only_the_drill(view: RegionsOverview | None) -> bool:
+    """A drill runs, and every voter outside of its region is up."""
+    if view is None or view.drill is None or view.leader_id is None:
+        return False
+    return all(each.voters_up == each.voters for each in view.regions if each.name != view.drill.region)
+
+
+def adjust_for_drill(
+    waiting: HealthFinding, view: RegionsOverview | None, required: Sequence[object]
+) -> HealthFinding:
+    """A finding of tasks that nobody can take, as it reads while a drill runs. `required`: the region of each kind."""
+    if view is None or (drill := view.drill) is None:
+        return waiting
+    advice = f"What it holds back runs after its end; sooner by `{drill_command(drill, '--end')}`."
+    if any(region != drill.region for region in required):
+        advice += f" For what waits then: {waiting.what_to_do}"
+    text = f"{waiting.text} while the drill of {name_text(drill.region)} runs"
+    return HealthFinding(waiting.check, waiting.verdict, text, advice)
+
+
+def findings(view: RegionsOverview | None, members: Sequence[Member], now: datetime) -> list[HealthFinding]:
+    """The verdict, and of the rest what is other than usual."""
+    if view is None or not view.regions:
+        return []
+    found = [_check_fault_tolerance(view)]
+    found += [_lost(view, region) for region in view.regions if region.status == "down" and not view.silent]
+    found += _without_region(members) + _home(view)
+    found += [_drain(region, now) for region in view.regions if region.drain is not None]
+    if view.drill is not None:
+        sooner = (
+            f"; sooner by `{drill_command(view.drill, '--end')}`" if view.drill.phase != "returning" else ""
+        )
+        advice = f"It ends by itself{sooner}."
+        found.append(HealthFinding("drill", "warn", drill_line(view.drill), advice))
+    return found
+
+
+def _check_fault_tolerance(view: RegionsOverview) -> HealthFinding:
+    text = verdict_line(view)
+    if view.leader_id is None:
+        advice = "Ask a node of another region: `thaiyyal-node doctor --node ADDRESS`."
+        return HealthFinding("regions", "warn", text, advice)
+    if view.survives_any_loss or is_only_the_drill(view):
+        return HealthFinding("regions", "ok", text)
+    advice = (
+        " ".join(f"{one_line(each)}." for each in view.missing) or "`thaiyyal-node regions` shows the voters."
+    )
+    return HealthFinding("regions", "warn", text, advice)
+
+
+def _lost(view: RegionsOverview, region: Region) -> HealthFinding:
+    nodes = "its only node is not" if region.nodes == 1 else f"none of its {region.nodes} nodes is"
+    name = name_text(region.name)
+    if view.leader_id is None:
+        return HealthFinding("lost region", "warn", f"{name}: {nodes} reached from here")
+    if region.drain is not None:
+        advice = f"Start them when the maintenance is over, then `{undrain_command(region.name)}`."
+        return HealthFinding("lost region", "warn", f"{name} is drained, and {nodes} up", advice)
+    advice = (
+        "Bring its nodes or its network back; if it is gone for good, `thaiyyal-node remove` each of them."
+    )
+    return HealthFinding("lost region", "warn", f"{name} is lost or cut off: {nodes} up", advice)
+
+
+def _without_region(members: Sequence[Member]) -> list[HealthFinding]:
+    nowhere = [member.id for member in members if not member.region]
+    if not nowhere:
+        return []
+    text = (
+        f"{abbreviate_list(nowhere)} {'names' if len(nowhere) == 1 else 'name'} none: "
+        "all such count as one more region"
+    )
+    return [HealthFinding("no region", "warn", text, "Restart them one by one with `--region NAME`.")]
+
+
+def _home(view: RegionsOverview) -> list[HealthFinding]:
+    advice = "`thaiyyal-node members --json` has the `home` of each node; a restart with another --home changes it."
+    found = [HealthFinding("home", "warn", one_line(text), advice) for text in view.warnings]
+    if (left := home_without_leader(view)) is not None and left.status != "down" and left.drain is None:
+        leads = next((name_text(each.name) for each in view.regions if each.leads), "another region")
+        advice = "It returns when all has been quiet; at once by `thaiyyal-node transfer-leadership NODE`."
+        text = f"the leader stands in {leads}, away from its home {name_text(left.name)}"
+        found.append(HealthFinding("home", "warn", text, advice))
+    return found
+
+
+def _drain(region: Region, now: datetime) -> HealthFinding:
+    drain = region.drain
+    assert drain is not None, "it is drained"
+    text = f"{name_text(region.name)} was drained {age_text(drain.since, now)}"
+    text += f" by {one_line(drain.by)}" if drain.by else ""
+    if drain.steps_waiting:
+        text += f"; steps that may run nowhere else wait: {drain.steps_waiting}"
+    is_old = drain.since is not None and now - datetime.fromisoformat(drain.since) > drain_forgotten_after
+    text += "; was it forgotten?" * is_old
+    advice = f"If its maintenance is over: `{undrain_command(region.name)}`."
+    return HealthFinding("drain", "warn" if is_old or drain.steps_waiting else "ok", text, advice)

@@ -1,0 +1,137 @@
+"""`doctor` about steps: what they can reach, which nodes have walls, what the rules have refused. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from cli.cluster.member_output import limits_lines, reserved_text
+from cli.doctor.findings import HealthFinding
+from cli.ui.output import abbreviate_list, one_line
+from thaiyyal.api.cluster import Member
+from thaiyyal.api.integrations.packages import Package
+
+DENIAL_WINDOW_S: Final = 86400.0
+
+EgressLogResponse = Mapping[str, Any]
+"""What `client.access.reach` answers."""
+
+
+def check_python_steps(
+    statuses: Mapping[str, Mapping[str, Any]],
+    egress_log: EgressLogResponse | None,
+    added: Sequence[Package] = (),
+) -> HealthFinding:
+    """Without walls no illness, and no tick either: nobody checks what they do."""
+    if not any("modules" in status for status in statuses.values()):
+        return HealthFinding(
+            "python steps", "unknown", "not known: the nodes that could be asked do not tell"
+        )
+    loading = [
+        f"{node_id} ({', '.join(map(str, modules))})"
+        for node_id, status in sorted(statuses.items())
+        if (modules := status.get("modules"))
+    ]
+    loading += [f"packages ({abbreviate_list(each.name for each in added)})"] if added else []
+    if not loading:
+        return HealthFinding("python steps", "ok", "no node that could be asked loads any")
+    if egress_log is not None and egress_log["behind_walls"]:
+        if "*" in egress_log["tenants_behind_walls"]:
+            return HealthFinding("python steps", "ok", "those of all tenants reach what their rules name")
+        text = f"those of tenant {egress_log['tenant']} reach what its rules name"
+        return HealthFinding(
+            "python steps", "ok", f"{text}; those of a tenant without `connect` rules what their machine does"
+        )
+    whose = "" if egress_log is None else f"tenant {egress_log['tenant']} has no `connect` rule, so "
+    return HealthFinding(
+        "python steps",
+        "unknown",
+        f"{whose}they reach every address that their machine does: {', '.join(loading)}",
+        "What http steps are refused, such as loopback and metadata services, is open to them. A first `connect` rule "
+        "puts them behind walls: `thaiyyal-node access reach` prints rules for what they use (docs/features/reach.md). "
+        "Else load only modules that you would run as the node's user, or close it by a firewall.",
+    )
+
+
+def check_packages(found: Sequence[Package]) -> list[HealthFinding]:
+    """Nothing where there are none."""
+    lacking: dict[tuple[str, str], list[str]] = {}
+    for package in found:
+        for node, reason in package.lacking.items():
+            lacking.setdefault((package.pin, one_line(reason)), []).append(node)
+    if not lacking:
+        text = f"every node that is up has {abbreviate_list(each.pin for each in found)}"
+        return [HealthFinding("packages", "ok", text)] if found else []
+    texts = [
+        f"{pin} is not on {abbreviate_list(nodes)}: {reason}" for (pin, reason), nodes in lacking.items()
+    ]
+    advice = "Such a node gets no steps of it. `thaiyyal-node packages show NAME` tells of every node."
+    return [HealthFinding("packages", "warn", "; ".join(texts[:5]), advice)]
+
+
+def check_sandbox(
+    members: Sequence[Member], statuses: Mapping[str, Mapping[str, Any]], egress_log: EgressLogResponse | None
+) -> list[HealthFinding]:
+    """Nothing where there are neither Python steps nor rules that ask for walls."""
+    sandboxed_tenants = egress_log["tenants_behind_walls"] if egress_log is not None else []
+    loads = [bool(status.get("modules")) for status in statuses.values() if not status.get("witness")]
+    up = [member for member in members if member.status == "up" and not member.witness]
+    if egress_log is None or not (sandboxed_tenants or any(loads)):
+        return []
+    lacking: dict[str, list[str]] = {}
+    for member in up:
+        if not member.has_walls and member.why_no_walls:
+            lacking.setdefault(one_line(member.why_no_walls), []).append(member.id)
+    having = [member.id for member in up if member.has_walls]
+    text = "; ".join(
+        [
+            f"on {abbreviate_list(having)}" if having else "on no node",
+            *(f"not on {abbreviate_list(ids)}: {why}" for why, ids in lacking.items()),
+        ]
+    )
+    advice = "Give a node that takes steps what it lacks, and start it again (docs/features/walls.md)."
+    if egress_log["nodes_with_walls"]:
+        return [HealthFinding("walls", "ok", text)]
+    if not sandboxed_tenants:
+        return [
+            HealthFinding(
+                "walls", "unknown", text, f"Before a first `connect` rule: {advice[0].lower()}{advice[1:]}"
+            )
+        ]
+    whose = "all tenants" if "*" in sandboxed_tenants else f"tenant {abbreviate_list(sandboxed_tenants)}"
+    if not any(loads) and len(loads) >= len(up):  # `http` steps need none
+        return [
+            HealthFinding(
+                "walls", "unknown", f"Python steps of {whose} would have no node: walls are {text}", advice
+            )
+        ]
+    return [HealthFinding("walls", "fail", f"Python steps of {whose} have no node: walls are {text}", advice)]
+
+
+def check_resource_limits(members: Sequence[Member]) -> list[HealthFinding]:
+    """How steps with `resources` are held to them, and what there is for such steps. Being watched is no illness."""
+    up = [member for member in members if member.status == "up" and member.offered is not None]
+    if not up:
+        return []
+    capacity = abbreviate_list(f"{member.id} {reserved_text(member)}" for member in up)
+    text = f"{'; '.join(limits_lines(up))}; reserved: {capacity}"
+    return [HealthFinding("limits", "ok", text)]
+
+
+def check_denials(egress_log: EgressLogResponse | None) -> list[HealthFinding]:
+    """Of the last day, unless the step may have it by now."""
+    uses = [use for use in (egress_log["uses"] if egress_log is not None else ()) if use["now"] != "yes"]
+    if not uses:
+        return []
+    uses.sort(key=lambda use: use["last_at"], reverse=True)
+    texts = [one_line(use["text"]) for use in uses[:3]]
+    more = f"; and {len(uses) - 3} more" if len(uses) > 3 else ""
+    return [
+        HealthFinding(
+            "refused steps",
+            "warn",
+            "; ".join(texts) + more,
+            f"`thaiyyal-node why {one_line(uses[0]['execution_id'])}` says what would change the first; all of them, "
+            "each with what would permit it: `thaiyyal-node access reach --since 1d`.",
+        )
+    ]

@@ -1,0 +1,56 @@
+"""What `doctor` says of triggers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+from cli.doctor.findings import HealthFinding
+from cli.ui.output import abbreviate_list
+from thaiyyal.api.triggers.message_triggers import MessageTriggerStatus
+from thaiyyal.client import ApiError, Client
+
+_UNHEALTHY_STATES: Final = {"failing": "fails", "no_node": "has no node", "held_back": "is held back"}
+
+
+async def gather(client: Client) -> dict[str, MessageTriggerStatus]:
+    """By the names of their schedules. Who may not see them is told nothing about them."""
+    found: dict[str, MessageTriggerStatus] = {}
+    cursor = None
+    with suppress(ApiError):
+        while True:
+            schedules, cursor = await client.schedules.list(limit=500, cursor=cursor)
+            found |= {each.name: each.trigger for each in schedules if each.trigger is not None}
+            if cursor is None:
+                break
+    return found
+
+
+def findings(triggers: Mapping[str, MessageTriggerStatus]) -> list[HealthFinding]:
+    """One for each kind of trouble, or one that there is none."""
+    found = []
+    for state, words in _UNHEALTHY_STATES.items():
+        if names := [name for name, each in triggers.items() if each.state == state]:
+            others = f" (also {abbreviate_list(names[1:])})" if names[1:] else ""
+            advice = f"It goes on by itself when that is over: `thaiyyal-node schedules show {names[0]}`."
+            found.append(
+                HealthFinding(
+                    "triggers", "warn", f"{names[0]} {words}: {triggers[names[0]].why}{others}", advice
+                )
+            )
+    if names := [name for name, each in triggers.items() if each.warnings]:
+        others = f" (also {abbreviate_list(names[1:])})" if names[1:] else ""
+        advice = "Fix the cause, then pause and resume the trigger to clear its warnings."
+        found.append(
+            HealthFinding("triggers", "warn", f"{names[0]}{others}: {triggers[names[0]].warnings[0]}", advice)
+        )
+    if triggers and not found:
+        found.append(
+            HealthFinding(
+                "triggers",
+                "ok",
+                abbreviate_list([f"{name} is {each.state}" for name, each in triggers.items()]),
+            )
+        )
+    return found

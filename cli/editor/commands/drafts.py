@@ -1,0 +1,72 @@
+"""What you have drawn in the console and not saved: list, show, discard."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Any
+
+import click
+
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import age_text, note, print_json, print_table
+from thaiyyal.api.editor.drafts import Draft
+
+SECTION = "Run workflows"
+ORDER = 45
+
+command = CommandGroup()
+
+
+@command.command("list")
+@click.option("--workflow", "workflow_id", metavar="ID", help="Everybody's drafts of this workflow.")
+@node_option
+@json_option
+def list_command(workflow_id: str | None, addresses: list[str], as_json: bool) -> None:
+    """Your drafts, the one that was changed last first."""
+    drafts = call_node(addresses, lambda client: client.drafts.list(workflow_id=workflow_id))
+    if as_json:
+        print_json({"drafts": list(map(_object, drafts))})
+    elif not drafts:
+        note("no drafts; they come from drawing in the console: thaiyyal-node console")
+    else:
+        print_table(
+            ("ID", "OF", "STEPS", "CHANGED", "BY", "NAME"),
+            [
+                (one.id, _base_version_text(one), one.steps_total, age_text(one.changed_at), one.by, one.name)
+                for one in drafts
+            ],
+        )
+
+
+@command.command("show")
+@click.argument("draft_id", metavar="ID")
+@node_option
+@json_option
+def show_command(draft_id: str, addresses: list[str], as_json: bool) -> None:
+    """Print what is drawn, as a workflow file."""
+    draft = call_node(addresses, lambda client: client.drafts.get(draft_id))
+    if as_json:
+        print_json(asdict(draft))
+        return
+    note(f"a draft of {_base_version_text(draft)} by {draft.by}, changed {age_text(draft.changed_at)}")
+    print_json(draft.workflow)
+
+
+@command.command("discard")
+@click.argument("draft_id", metavar="ID")
+@node_option
+def discard_command(draft_id: str, addresses: list[str]) -> None:
+    """Discard one of yours for good; browsers drop their copies of it."""
+    call_node(addresses, lambda client: client.drafts.discard(draft_id))
+    note(f"the draft {draft_id} is discarded")
+
+
+def _base_version_text(draft: Draft) -> str:
+    return f"{draft.workflow_id} version {draft.version}" if draft.workflow_id else "a new workflow"
+
+
+def _object(draft: Draft) -> dict[str, Any]:
+    document = asdict(draft)
+    del document["workflow"]
+    return document

@@ -1,0 +1,130 @@
+"""Run one step of a workflow on pinned or past values, and show its result.
+
+Values are those of --input, those pinned in the file under `_samples`, and those of --execution. A step that would
+write is not started unless --send names it; with a pinned result it gives that.
+"""
+
+from __future__ import annotations
+
+import shlex
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.node_calls import call_node
+from cli.common.options import (
+    InputPairs,
+    apply_declared_types,
+    complete_file_path,
+    json_option,
+    node_option,
+    parse_pairs,
+)
+from cli.common.read_options import why_option
+from cli.executions.progress import exit_unless_completed, follow
+from cli.ui.output import StepCount, note, print_json
+from thaiyyal.api.editor.test_runs import TestRun
+from thaiyyal.client import ApiError, Client
+
+SECTION = "Run workflows"
+ORDER = 15
+
+
+@click.command()
+@click.argument("file", metavar="WORKFLOW.json", shell_complete=complete_file_path)
+@click.argument("step")
+@click.option(
+    "--execution",
+    "executions",
+    metavar="ID",
+    multiple=True,
+    help="Take values of this execution; of several the first that has one counts.",
+)
+@click.option(
+    "--input",
+    "-i",
+    "pairs",
+    metavar="NAME=VALUE|NAME=@FILE|@FILE",
+    multiple=True,
+    callback=parse_pairs,
+    help="An input, as for `run`; it goes before a pinned one.",
+)
+@click.option(
+    "--item",
+    type=click.IntRange(0),
+    metavar="N",
+    multiple=True,
+    help="In a loop: which element, from 0; once for each loop around the step, the outermost first.",
+)
+@click.option("--up-to", is_flag=True, help="Run all that leads to the step, too, but for pinned steps.")
+@click.option("--send", metavar="STEP", multiple=True, help="This step may write, for real.")
+@click.option("--draft-of", metavar="ID", help="With the rights of this workflow, if you may register it.")
+@change_request_options
+@why_option
+@node_option
+@json_option
+def command(
+    file: str,
+    step: str,
+    executions: tuple[str, ...],
+    pairs: InputPairs | None,
+    item: tuple[int, ...],
+    up_to: bool,
+    send: tuple[str, ...],
+    draft_of: str | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    source = read_workflow_file(file)
+    print_source_warnings(file, source)
+    inputs = apply_declared_types(pairs, source.value)
+
+    async def work(client: Client) -> TestRun:
+        try:
+            started = await client.trials.start(
+                source.json,
+                step,
+                up_to=up_to,
+                send=send,
+                execution=executions,
+                item=item,
+                inputs=inputs,
+                draft_of=draft_of,
+            )
+        except ApiError as refusal:
+            refusal.what_to_do = _advice(refusal, up_to=up_to) or refusal.what_to_do
+            raise
+        await follow(client, started, StepCount(), as_json=True, lines=False)
+        return await client.trials.get(started.id)
+
+    test_run = call_node(addresses, work)
+    if as_json:
+        print_json(test_run.raw)
+    elif step in test_run.results:
+        print_json(test_run.results[step])
+    if test_run.error is not None:
+        note(
+            f"{test_run.error.get('place') or test_run.error['node'] or 'the trial'} failed: "
+            f"{test_run.error['message']}"
+        )
+    elif test_run.status != "completed":
+        note(f"the trial was {test_run.status}")
+    elif step not in test_run.results:
+        raise exits.Stop(
+            f"{step} was not reached with these values; without --up-to it runs anyway", exits.NOT_OK
+        )
+    elif step in test_run.given:
+        note(f"this is its pinned result; it runs for real with --send {shlex.quote(step)}")
+    exit_unless_completed(test_run.status)
+
+
+def _advice(refusal: ApiError, *, up_to: bool) -> str:
+    if refusal.code == "would_write":
+        options = " ".join(f"--send {shlex.quote(str(problem['path']))}" for problem in refusal.problems)
+        return f"Nothing has run. Allow it with {options}, or pin a result under `_samples.results`."
+    if refusal.code == "values_missing":
+        further = "" if up_to else ", or run what leads here with --up-to"
+        return f"Pin them under `_samples`, or give them by --input or --execution ID{further}."
+    return ""

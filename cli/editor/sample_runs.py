@@ -1,0 +1,100 @@
+"""`run --samples`: a workflow tried on a sample, here or on a node, and what that has come to, for people."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import click
+from rich.text import Text
+
+from cli.common import exits
+from cli.common.files import print_source_warnings, read_object
+from cli.ui.output import abbreviate_list, note, one_line, out_console, plain_table, print_json, value_text
+from thaiyyal import files
+from thaiyyal.api.editor.test_runs import SampleVerdict, parse_verdict
+
+_STEPS_SHOWN: Final = 60
+
+
+def read_sample_file(path: str) -> dict[str, Any]:
+    """Ends the command for what is no object."""
+    source = read_object(path, "a sample is a JSON object")
+    print_source_warnings(path, source)
+    return dict(source.value)
+
+
+def with_inputs(sample: dict[str, Any], inputs: Mapping[str, Any] | None) -> dict[str, Any]:
+    """These go before its own."""
+    if not inputs or not isinstance(sample.get("inputs"), dict | None):
+        return sample
+    return sample | {"inputs": {**(sample.get("inputs") or {}), **inputs}}
+
+
+def run_sample_locally(text: str, sample: Mapping[str, Any], modules: Sequence[str]) -> SampleVerdict:
+    """Without a node. Ends the command for a workflow or a sample that is wrong."""
+    from msgspec import json
+
+    from cli.executions.local_run import begin_attempt, load_user_types
+    from node.api.responses.render import to_json_data
+    from node.features.editor.test_runs.sample_runs.local import run_sample
+    from node.language.definition import LoadError
+
+    types = load_user_types(modules)
+    try:
+        outcome = run_sample(
+            text, json.decode(files.to_json(sample)), step_types=types, before_task=begin_attempt
+        )
+    except LoadError as error:
+        more = [f"  {each.path}: {each.message}" for each in error.problems[1:]]
+        raise exits.Stop("\n".join(map(one_line, [error.text, *more])), exits.NOT_OK) from None
+    return parse_verdict(files.from_json(json.encode(to_json_data(outcome.as_value() | {"id": None}))))
+
+
+def finish_test_run(verdict: SampleVerdict, *, as_json: bool) -> None:
+    """Print it; the exit status is 1 unless it has passed."""
+    if as_json:
+        print_json(verdict.raw)
+    else:
+        print_verdict(verdict)
+    if not verdict.passed:
+        raise SystemExit(exits.NOT_OK)
+
+
+def print_verdict(verdict: SampleVerdict) -> None:
+    """The steps that ran, the result, and what differs."""
+    console = out_console()
+    rows = [_row(step) for step in verdict.steps[:_STEPS_SHOWN]]
+    if rows:
+        console.print(plain_table(("STEP", "FROM", "PORT", "RESULT"), rows))
+    if verdict.steps_total > len(rows):
+        note(f"{verdict.steps_total - len(rows)} more; --json has them")
+    if verdict.unused and verdict.status == "completed":
+        note(
+            one_line(
+                f"the sample has results of steps that were not reached: {abbreviate_list(verdict.unused)}"
+            )
+        )
+    if verdict.status == "completed":
+        click.echo(f"result    {one_line(value_text(verdict.final_output, width=1000))}")
+    elif verdict.passed and verdict.error is not None:
+        click.echo(one_line(f"error     {verdict.error['message']} ({verdict.error['code']}), as expected"))
+    for each in verdict.differences:
+        click.echo(one_line(f"{each['place']}: {each['message']}"))
+    word = ("passed", "green") if verdict.passed else ("not passed", "red")
+    console.print(Text.assemble(word, f"  trial {verdict.id}" if verdict.id else "", "; nothing was sent"))
+
+
+def _row(step: Mapping[str, Any]) -> tuple[str, ...]:
+    error = step["error"]
+    result = (
+        f"fails: {error['code']}"
+        if error
+        else "(big)"
+        if step["cut"]
+        else value_text(step["value"], width=60)
+    )
+    attempts = f" (attempt {step['attempts']})" if step["attempts"] > 1 else ""
+    name = step["id"] + "".join(f"[{number}]" for number in step["path"])
+    cells = name, "sample" if step["sampled"] else "", ", ".join(step["ports"]), result + attempts
+    return tuple(map(one_line, cells))

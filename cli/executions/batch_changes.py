@@ -1,0 +1,119 @@
+"""Changes of executions that operators ask for: their options, and what became of each."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
+
+import click
+
+from cli.approvals.change_request_output import print_pending_approval
+from cli.common import exits
+from cli.common.approval_options import change_request_options, current_approval_settings
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import one_line, out_console, print_json, status_text
+from thaiyyal.client import ApiError, Client, Execution, NotDone, WaitsForAgreement
+
+ChangeOutcome = Execution | ApiError | WaitsForAgreement | NotDone
+
+reason_option: Callable[[Any], Any] = click.option(
+    "--reason", default="", metavar="TEXT", help="Kept in the history."
+)
+by_option: Callable[[Any], Any] = click.option(
+    "--by",
+    default="",
+    metavar="NAME",
+    help="For whom you ask: kept beside the login, which is always kept.",
+)
+ids_argument: Callable[[Any], Any] = click.argument("execution_ids", metavar="ID...", nargs=-1, required=True)
+
+
+def change_command(
+    change: Callable[..., Awaitable[Execution]],
+    *,
+    before: Callable[[list[str], Sequence[str]], None] | None = None,
+    after: Callable[[list[str], Sequence[str]], None] | None = None,
+) -> click.Command:
+    """Return a command that calls `change`, a method of Client that takes an ID, `reason` and `by`, for each execution.
+
+    `before` and `after` print notes. They get the node addresses and the execution IDs.
+    """
+
+    @click.command()
+    @ids_argument
+    @reason_option
+    @by_option
+    @change_request_options
+    @node_option
+    @json_option
+    def command(
+        execution_ids: tuple[str, ...], reason: str, by: str, addresses: list[str], as_json: bool
+    ) -> None:
+        if before is not None:
+            before(addresses, execution_ids)
+        outcomes = change_each(
+            addresses, execution_ids, lambda client, id: change(client, id, reason=reason, by=by)
+        )
+        if after is not None:
+            after(addresses, execution_ids)
+        show_changed(outcomes, as_json=as_json)
+
+    return command
+
+
+def change_each(
+    addresses: list[str], ids: Sequence[str], change: Callable[[Client, str], Awaitable[Execution]]
+) -> list[tuple[str, ChangeOutcome]]:
+    """What became of each: one that is refused, or waits for others, holds up no other. Raises the refusal of the only
+    one."""
+
+    when = current_approval_settings()
+
+    async def one(client: Client, id: str) -> tuple[str, ChangeOutcome]:
+        try:
+            return id, await change(client, id)
+        except (ApiError, WaitsForAgreement, NotDone) as error:
+            if len(ids) == 1:
+                raise
+            return id, error
+
+    async def request(client: Client) -> list[tuple[str, ChangeOutcome]]:
+        if when.wait and when.urgent is None:  # whoever agrees sees them all, not one after the other
+            return await asyncio.gather(*(one(client, id) for id in ids))
+        return [await one(client, id) for id in ids]
+
+    return call_node(addresses, request)
+
+
+def report_unchanged(outcomes: Sequence[tuple[str, ChangeOutcome]]) -> None:
+    """Each with its reason, and what waits for others. Ends the command when there is one."""
+    refused = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, ApiError)]
+    for id, error in refused:
+        click.echo(f"{id}: {error.detail or error.title} ({error.code})", err=True)
+    pending = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, WaitsForAgreement)]
+    for id, waits in pending:
+        print_pending_approval(waits, before=f"{id}: ")
+    not_done = [(id, outcome) for id, outcome in outcomes if isinstance(outcome, NotDone)]
+    for id, ended in not_done:
+        click.echo(f"{id}: {one_line(str(ended))}", err=True)
+    if refused:
+        raise exits.Stop(f"{len(refused)} of {len(outcomes)} were refused", exits.REFUSED)
+    if not_done:
+        raise exits.Stop(f"{len(not_done)} of {len(outcomes)} were not done", exits.NOT_OK)
+    if pending:
+        raise exits.Stop(
+            f"{len(pending)} of {len(outcomes)} wait for others: thaiyyal-node decisions", exits.WAITS
+        )
+
+
+def show_changed(outcomes: Sequence[tuple[str, ChangeOutcome]], *, as_json: bool) -> None:
+    """The executions that were changed, and why others were not."""
+    executions = [outcome for _, outcome in outcomes if isinstance(outcome, Execution)]
+    if as_json:
+        print_json([execution.raw for execution in executions])
+    else:
+        for execution in executions:
+            out_console().print(execution.id, status_text(execution.status))
+    report_unchanged(outcomes)

@@ -1,0 +1,28 @@
+"""Start a new execution that reuses the results of another one up to STEP, or up to the event --at.
+
+The fork has its own idempotency keys, so a write that it repeats may take effect twice. The command warns about such
+writes first, and asks for confirmation on a terminal. The original execution does not change.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from cli.common.options import json_option, node_option
+from cli.common.read_options import why_option
+from cli.executions.forks import ForkArguments, fork, fork_options
+
+SECTION = "Look at executions"
+ORDER = 150
+
+
+@click.command()
+@click.argument("execution_id", metavar="ID")
+@fork_options
+@why_option
+@node_option
+@json_option
+def command(execution_id: str, addresses: list[str], as_json: bool, **options: Any) -> None:
+    fork(addresses, execution_id, ForkArguments(**options), as_json=as_json)

@@ -1,0 +1,57 @@
+"""Show an execution, its steps and its result."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import click
+
+from cli.common import exits
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.common.read_options import strong_option, why_option
+from cli.executions.result_files import save_files
+from cli.ui.output import print_execution, print_json
+from thaiyyal.client import ApiError, Client, Execution, WaitTimeout
+
+SECTION = "Look at executions"
+ORDER = 30
+
+
+@click.command()
+@click.argument("execution_id", metavar="ID")
+@click.option(
+    "--wait", "wait_s", type=click.FloatRange(0), default=0.0, help="Wait so many seconds for its end."
+)
+@click.option("--save", metavar="DIR|FILE", help="Write the files of its result there.")
+@strong_option
+@why_option
+@node_option
+@json_option
+def command(execution_id: str, wait_s: float, save: str | None, addresses: list[str], as_json: bool) -> None:
+    async def request(client: Client) -> tuple[Execution, Any]:
+        if wait_s:
+            with suppress(WaitTimeout):
+                await client.wait(execution_id, timeout_s=wait_s)
+        try:
+            execution = await client.get(execution_id, steps=True, inputs=True)
+        except ApiError as error:
+            if error.code != "invalid_query":  # as a node of an earlier release says
+                raise
+            execution = await client.get(execution_id, steps=True)
+        return execution, await client.fetch(execution.final_output) if save is not None else None
+
+    execution, result = call_node(addresses, request)
+    if save is not None:
+        if not execution.is_terminal:
+            raise exits.Stop(
+                f"the execution is {execution.status}: --wait 60 waits for its result", exits.NOT_OK
+            )
+        save_files(result, save)
+        if not as_json:
+            return
+    if as_json:
+        print_json(execution.raw)
+    else:
+        print_execution(execution, steps=True)

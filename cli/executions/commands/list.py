@@ -1,0 +1,85 @@
+"""List executions, newest first."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import get_args
+
+import click
+
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.common.read_options import strong_option, why_option
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import age_text, execution_duration_text, note, print_json, print_table, status_text
+from thaiyyal.client import Status
+
+SECTION = "Look at executions"
+ORDER = 20
+
+
+@click.command()
+@click.option(
+    "--status",
+    metavar="STATUS",
+    type=click.Choice(get_args(Status)),
+    help=f"Only executions that are {', '.join(get_args(Status)[:-1])} or {get_args(Status)[-1]}.",
+)
+@click.option("--workflow", metavar="ID", help="Only executions of this workflow.")
+@click.option("--tag", metavar="NAME=VALUE", help="Only executions with this tag.")
+@click.option("--limit", type=click.IntRange(1, 500), default=20, show_default=True)
+@click.option("--cursor", help="Continue a list; the page before printed it.")
+@strong_option
+@why_option
+@node_option
+@json_option
+def command(
+    status: str | None,
+    workflow: str | None,
+    tag: str | None,
+    limit: int,
+    cursor: str | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    pair: tuple[str, str] | None = None
+    if tag is not None:
+        name, equals, value = tag.partition("=")
+        if not equals or not name:
+            raise click.BadParameter(f"{tag!r} is not NAME=VALUE", param_hint="--tag")
+        pair = (name, value)
+    page = call_node(
+        addresses,
+        lambda client: client.list(status=status, workflow=workflow, tag=pair, limit=limit, cursor=cursor),
+    )
+    if as_json:
+        print_json({"executions": [asdict(item) for item in page.executions], "cursor": page.cursor})
+        return
+    if not page.executions:
+        note(
+            "no executions"
+            + (
+                " match"
+                if status or workflow or tag or cursor
+                else " yet; start one with: thaiyyal-node run WORKFLOW.json"
+            )
+        )
+        return
+    print_table(
+        ("ID", "STATUS", "STEPS", "STARTED", "DURATION", "WORKFLOW", "ERROR"),
+        [
+            (
+                item.id,
+                status_text(item.status),
+                f"{item.steps_total if item.status == 'completed' else item.steps_done}/{item.steps_total}",
+                age_text(item.created_at),
+                execution_duration_text(item),
+                item.workflow_id,
+                item.error_message or "",
+            )
+            for item in page.executions
+        ],
+        drops=("DURATION", "STEPS"),
+    )
+    if page.cursor:
+        note(f"more: {repeat_command_with('--cursor', page.cursor)}")

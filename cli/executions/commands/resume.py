@@ -1,0 +1,11 @@
+"""Go on with paused executions."""
+
+from __future__ import annotations
+
+from cli.executions.batch_changes import change_command
+from thaiyyal.client import Client
+
+SECTION = "Look at executions"
+ORDER = 110
+
+command = change_command(Client.resume)

@@ -1,0 +1,16 @@
+"""Continue failed executions from their unfinished steps.
+
+A write that has succeeded is not sent again, and a write that is in doubt keeps its idempotency key. Loops and child
+executions continue where they failed. `thaiyyal-node why ID` lists the writes that a retry would send.
+"""
+
+from __future__ import annotations
+
+from cli.executions.batch_changes import change_command
+from cli.executions.write_advice import note_in_doubt
+from thaiyyal.client import Client
+
+SECTION = "Look at executions"
+ORDER = 130
+
+command = change_command(Client.retry, before=note_in_doubt)

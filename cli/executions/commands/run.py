@@ -1,0 +1,232 @@
+"""Run a workflow and show its result.
+
+WORKFLOW is a file as the editor exports it, or YAML; `-` reads standard input.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import run_options
+from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.node_calls import call_node
+from cli.common.options import (
+    InputPairs,
+    apply_declared_types,
+    apply_registered_types,
+    complete_file_path,
+    input_options_hint,
+    json_option,
+    node_option,
+    parse_files,
+    parse_pairs,
+    parse_text_pairs,
+    parse_workflow_ref,
+    proxies_of,
+)
+from cli.common.read_options import why_option
+from cli.executions.progress import fetch_access_denials, finish, follow
+from cli.ui.output import StepCount, print_json
+from thaiyyal.api.workflows.names import VersionPin
+from thaiyyal.client import ApiError, Client, Execution, new_idempotency_key
+from thaiyyal.files import File
+
+if TYPE_CHECKING:
+    from thaiyyal.api.editor.test_runs import SampleVerdict
+
+SECTION = "Run workflows"
+ORDER = 10
+
+
+@click.command()
+@click.argument("file", metavar="WORKFLOW.json", required=False, shell_complete=complete_file_path)
+@click.option(
+    "--id",
+    "workflow_id",
+    metavar="ID",
+    help="Run a registered workflow instead of a file: order, order@8, order@staging.",
+)
+@click.option(
+    "--version", type=click.IntRange(1), help="Of the registered workflow; the live one by default."
+)
+@click.option(
+    "--input",
+    "-i",
+    "pairs",
+    metavar="NAME=VALUE|NAME=@FILE|@FILE",
+    multiple=True,
+    callback=parse_pairs,
+    help="An input. JSON where it is JSON (3, true, [1]), else text. NAME=@FILE: what the file has; @@ for an at-sign. "
+    "@FILE: an object of inputs.",
+)
+@click.option(
+    "--file",
+    "files",
+    metavar="NAME=PATH",
+    multiple=True,
+    callback=parse_files,
+    help="An input that is a file as it is: a picture, a PDF.",
+)
+@click.option("--tag", "tags", metavar="NAME=VALUE", multiple=True, callback=parse_text_pairs)
+@click.option("--priority", type=click.IntRange(0, 9), help="9 is the most urgent.  [default: 5]")
+@click.option("--key", metavar="TEXT", help="Idempotency key: the same key starts nothing twice.")
+@click.option("--no-wait", is_flag=True, help="Print the execution's id and end at once.")
+@click.option(
+    "--samples",
+    "sample_file",
+    metavar="SAMPLE.json",
+    shell_complete=complete_file_path,
+    help="A trial: steps with an effect take their results from this file, and nothing is sent. "
+    "The exit status is 1 unless it ends as the file expects.",
+)
+@click.option("--local", is_flag=True, help="Run in this process, without a node; nothing is stored.")
+@click.option(
+    "--load", "modules", metavar="MODULE", multiple=True, help="With --local: step types of your own."
+)
+@click.option(
+    "--allow-http/--no-allow-http",
+    default=False,
+    help="With --local: let http steps make requests, https too.",
+)
+@click.option(
+    "--allow-localhost/--no-allow-localhost", default=False, help="With --local: loopback addresses."
+)
+@click.option("--http-proxy", metavar="URL", help="With --local: a proxy for http steps, or `environment`.")
+@run_options
+@why_option
+@node_option
+@json_option
+def command(
+    file: str | None,
+    workflow_id: str | None,
+    version: VersionPin,
+    pairs: InputPairs | None,
+    files: dict[str, File],
+    tags: dict[str, str] | None,
+    priority: int | None,
+    key: str | None,
+    no_wait: bool,
+    sample_file: str | None,
+    local: bool,
+    modules: tuple[str, ...],
+    allow_http: bool,
+    allow_localhost: bool,
+    http_proxy: str | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    if (file is None) == (workflow_id is None):
+        raise click.UsageError("give either a workflow file or --id of a registered workflow")
+    if file is not None and file != "-" and "." not in file and not Path(file).exists():
+        raise exits.Stop(f"there is no file {file}; if it is a registered workflow: --id {file}", exits.USAGE)
+    if workflow_id is not None:
+        workflow_id, version = parse_workflow_ref(workflow_id, version)
+    if files:
+        pairs = InputPairs() if pairs is None else pairs
+        twice = next((name for name in files if name in pairs), None)
+        if twice is not None:
+            raise click.UsageError(f"{twice!r} is given by --input and by --file")
+        pairs.update(files)
+    text: str | None = None
+    inputs: dict[str, Any] | None = pairs
+    if file is not None:
+        source = read_workflow_file(file)
+        print_source_warnings(file, source)
+        text, inputs = source.json, apply_declared_types(pairs, source.value)
+    if sample_file is not None:
+        others = {"--tag": tags, "--priority": priority is not None, "--key": key, "--no-wait": no_wait}
+        others |= {
+            "--allow-http": allow_http,
+            "--allow-localhost": allow_localhost,
+            "--http-proxy": http_proxy,
+        }
+        if conflicting := [name for name, given in others.items() if given]:
+            raise click.UsageError(
+                f"{conflicting[0]} does not go with --samples: a trial sends nothing, and is waited for"
+            )
+        if modules and not local:
+            raise click.UsageError("--load goes with --local; else with `start`")
+        from cli.editor.sample_runs import finish_test_run, read_sample_file, run_sample_locally, with_inputs
+
+        sample = with_inputs(read_sample_file(sample_file), inputs)
+        if local and text is None:
+            raise click.UsageError("--local runs a file")
+
+        async def run_sample_on_node(client: Client) -> SampleVerdict:
+            if workflow_id is None:
+                return await client.trials.on_sample(text or "", sample)
+            registered = await client.get_workflow(workflow_id, version=version)
+            given = with_inputs(sample, apply_declared_types(pairs, registered.payload))
+            return await client.trials.on_sample(registered.payload or {}, given)
+
+        finish_test_run(
+            run_sample_locally(text, sample, modules)
+            if local and text
+            else call_node(addresses, run_sample_on_node),
+            as_json=as_json,
+        )
+        return
+    if local:
+        if text is None or no_wait:
+            raise click.UsageError("--local runs a file, and waits for its result")
+        from cli.executions.local_run import run_locally
+
+        execution = run_locally(
+            text,
+            inputs=inputs,
+            modules=modules,
+            allow_http=allow_http,
+            allow_localhost=allow_localhost,
+            proxies=proxies_of(http_proxy),
+        )
+        finish(execution, None, as_json=as_json)
+        return
+    if modules or allow_http or allow_localhost or http_proxy:
+        raise click.UsageError(
+            "--load, --allow-http, --allow-localhost and --http-proxy go with --local; else with `start`"
+        )
+
+    count = StepCount()
+    refusals: list[str] = []
+
+    async def work(client: Client) -> Execution:
+        given = (
+            inputs
+            if workflow_id is None
+            else await apply_registered_types(client, workflow_id, version, pairs)
+        )
+        try:
+            execution = await client.start(
+                text,
+                workflow_id=workflow_id,
+                version=version,
+                inputs=given,
+                tags=tags,
+                priority=priority,
+                idempotency_key=key or new_idempotency_key(),
+            )
+        except ApiError as refusal:
+            if refusal.code == "inputs_invalid" and refusal.problems:
+                refusal.what_to_do = input_options_hint(
+                    (str(problem["path"]) for problem in refusal.problems), text
+                )
+            raise
+        if no_wait:
+            return execution
+        execution = await follow(client, execution, count, as_json=as_json, lines=False)
+        if not as_json:
+            refusals.extend(await fetch_access_denials(client, execution))
+        return execution
+
+    execution = call_node(addresses, work)
+    if no_wait:
+        if as_json:
+            print_json(execution.raw)
+        else:
+            click.echo(execution.id)
+        return
+    finish(execution, count, as_json=as_json, refusals=refusals)

@@ -1,0 +1,68 @@
+"""Send a signal to the step that waits for it. Durable when the command returns.
+
+An approval takes '{"approved": true}' or '{"approved": false}', with a "comment" if you like, under your login;
+one with choices '{"choice": "voucher"}'. The fields of its form stand beside them. `decisions answer` does the same.
+
+An approval in a loop needs --path unless only its first round is waiting, so a repeated command cannot decide the next
+item. `thaiyyal-node why ID` shows the command for each waiting round.
+"""
+
+from __future__ import annotations
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_value
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.common.read_options import why_option
+from cli.executions.forks import iteration_option
+from cli.ui.output import note, out_console, print_json, status_text
+
+SECTION = "Look at executions"
+ORDER = 80
+
+
+@click.command()
+@click.argument("execution_id", metavar="ID")
+@click.argument("name")
+@click.option("--payload", metavar="JSON|@FILE", default="null", help="The value that the step gets.")
+@click.option("--key", metavar="TEXT", help="Under one key the execution takes the signal once.")
+@iteration_option("The loop iteration that receives the signal. It must be waiting.")
+@click.option(
+    "--step", metavar="STEP", help="The step that receives the signal. With --path, approval:STEP implies it."
+)
+@change_request_options
+@why_option
+@node_option
+@json_option
+def command(
+    execution_id: str,
+    name: str,
+    payload: str,
+    key: str | None,
+    path: tuple[int, ...] | None,
+    step: str | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    value = json_value(payload, "--payload")
+    if path and not step:
+        if not name.startswith("approval:"):
+            raise click.UsageError("--path needs --step, unless the signal is named approval:STEP")
+        step = name.removeprefix("approval:")
+    execution = call_node(
+        addresses,
+        lambda client: client.signal(
+            execution_id, name, value, key=key, step=step, path=path or (), require_path=True
+        ),
+    )
+    if as_json:
+        print_json(execution.raw)
+        return
+    out_console().print(execution.id, status_text(execution.status))
+    signal = execution.raw.get("signal")
+    if signal is None:  # from a node of an earlier release
+        return
+    waits = f"; it waits for {', '.join(signal['waits'])} now" if signal["waits"] else ""
+    note(f"taken by the step that waited for it{waits}" if signal["taken"] else f"kept for later{waits}")

@@ -1,0 +1,49 @@
+"""Skip a step that waits or has failed: a value is taken as its result.
+
+The step does not run. Use this command to resolve an in-doubt write after you have confirmed that it took effect.
+"""
+
+from __future__ import annotations
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_value
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.executions.batch_changes import by_option, reason_option, show_changed
+
+SECTION = "Look at executions"
+ORDER = 140
+
+
+@click.command()
+@click.argument("execution_id", metavar="ID")
+@click.argument("step")
+@click.option("--value", metavar="JSON|@FILE", default="null", help="Taken as the step's result.")
+@click.option("--path", metavar="0,2", default="", help="Of a step inside loops: its loop path.")
+@reason_option
+@by_option
+@change_request_options
+@node_option
+@json_option
+def command(
+    execution_id: str,
+    step: str,
+    value: str,
+    path: str,
+    reason: str,
+    by: str,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    result = json_value(value, "--value")
+    try:
+        indexes = [int(part) for part in path.split(",") if part]
+    except ValueError:
+        raise click.BadParameter(f"{path!r} is not a list of numbers", param_hint="--path") from None
+    execution = call_node(
+        addresses,
+        lambda client: client.skip(execution_id, step, result, path=indexes, reason=reason, by=by),
+    )
+    show_changed([(execution.id, execution)], as_json=as_json)

@@ -1,0 +1,16 @@
+"""End executions at once, with the executions that they wait for.
+
+Running steps are stopped and their results are discarded. Each interrupted write is recorded as in doubt, because it
+may have taken effect. Use `cancel` to wait for running writes instead.
+"""
+
+from __future__ import annotations
+
+from cli.executions.batch_changes import change_command
+from cli.executions.write_advice import note_in_doubt
+from thaiyyal.client import Client
+
+SECTION = "Look at executions"
+ORDER = 120
+
+command = change_command(Client.terminate, after=note_in_doubt)

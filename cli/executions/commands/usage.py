@@ -1,0 +1,68 @@
+"""Show the time, memory, bytes and calls that steps have used."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import print_json, print_table, size_text
+
+SECTION = "Operate a cluster"
+ORDER = 90
+
+
+@click.command()
+@click.option("--by", type=click.Choice(["workflow", "tenant", "day"]), default="workflow", show_default=True)
+@click.option("--since", metavar="DATE", help="First day, such as 2026-05-31.  [default: 30 days]")
+@click.option("--until", metavar="DATE", help="Last day.  [default: today]")
+@click.option("--workflow", metavar="ID", help="Only this one.")
+@click.option("--tenant", metavar="NAME", help="Only this one.")
+@click.option("--limit", type=click.IntRange(1, 1000), default=100, show_default=True, help="Lines.")
+@node_option
+@json_option
+def command(
+    by: str,
+    since: str | None,
+    until: str | None,
+    workflow: str | None,
+    tenant: str | None,
+    limit: int,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    found = call_node(
+        addresses,
+        lambda client: client.usage(
+            by=by, since=since, until=until, workflow=workflow, tenant=tenant, limit=limit
+        ),
+    )
+    if as_json:
+        print_json(dict(found))
+        return
+    names = {"workflow": ("tenant", "workflow_id"), "tenant": ("tenant",), "day": ("day",)}[by]
+    rows = [(*[line[name] or "–" for name in names], *_usage_cells(line)) for line in found["usage"]]
+    rows.append(("total", *[""] * (len(names) - 1), *_usage_cells(found["total"])))
+    columns = ("EXECUTIONS", "ATTEMPTS", "TIME", "CPU", "MEMORY", "IN", "OUT", "CALLS")
+    headings = [name.removesuffix("_id").upper() for name in names]
+    print_table((*headings, *columns), rows, drops=("IN", "OUT", "ATTEMPTS", "MEMORY"))
+
+
+def _seconds(seconds: float) -> str:
+    return f"{seconds:.3f} s" if seconds < 10 else f"{seconds:,.0f} s"
+
+
+def _usage_cells(line: Mapping[str, Any]) -> tuple[object, ...]:
+    return (
+        line["executions"],
+        line["attempts"],
+        _seconds(line["wall_s"]),
+        _seconds(line["cpu_s"]),
+        size_text(line["memory_peak_bytes"]) if line["memory_peak_bytes"] else "–",
+        size_text(line["bytes_in"]),
+        size_text(line["bytes_out"]),
+        line["calls"],
+    )

@@ -1,0 +1,39 @@
+"""Follow an execution live, step by step, to its end.
+
+With --json, and when the output is no terminal, one event per line.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from cli.common.options import json_option, node_option
+from cli.common.read_options import open_client, why_option
+from cli.executions.progress import exit_unless_completed, finish, follow
+from cli.ui.output import StepCount
+from thaiyyal.client import Execution
+
+SECTION = "Look at executions"
+ORDER = 40
+
+
+@click.command()
+@click.argument("execution_id", metavar="ID")
+@why_option
+@node_option
+@json_option
+def command(execution_id: str, addresses: list[str], as_json: bool) -> None:
+    count = StepCount()
+
+    async def work() -> Execution:
+        async with open_client(addresses) as client:
+            execution = await client.get(execution_id)
+            return await follow(client, execution, count, as_json=as_json, lines=True)
+
+    execution = asyncio.run(work())
+    if as_json:
+        exit_unless_completed(execution.status)
+    else:
+        finish(execution, count, as_json=False)

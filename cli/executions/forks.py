@@ -1,0 +1,160 @@
+"""The options of `fork` and what it does with them: as a command, and in the dialogue of `debug`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_value, print_source_warnings, read_workflow_file
+from cli.common.node_calls import call_node
+from cli.common.options import Command, complete_file_path, parse_pairs, yes_option
+from cli.debugging.time_travel.command_parser import StepTarget, parse_round_path, parse_step_target
+from cli.debugging.time_travel.formatting import escape_unprintable
+from cli.executions.batch_changes import by_option, reason_option, show_changed
+from cli.executions.write_advice import fork_warning, warn_first
+from cli.ui.output import print_json
+from thaiyyal.api.executions.forks import ForkOptions
+from thaiyyal.client import Client
+
+
+@dataclass(frozen=True, slots=True)
+class ForkArguments:
+    """What `fork_options` give, as it was typed."""
+
+    from_step: str | None
+    at: int | None
+    path: tuple[int, ...] | None
+    inputs: str | None
+    results: dict[str, Any] | None
+    workflow: str | None
+    version: int | None
+    paused: bool
+    dry_run: bool
+    reason: str
+    by: str
+    yes: bool
+
+
+def iteration_option(help: str) -> Callable[[Command], Command]:
+    """`--path 2,0`."""
+
+    def read(context: click.Context, parameter: click.Parameter, text: str | None) -> tuple[int, ...] | None:
+        try:
+            return None if text is None else parse_round_path(text)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+
+    return click.option("--path", metavar="2,0", callback=read, help=help)
+
+
+def fork_options(command: Command) -> Command:
+    """The fields of a Wish."""
+    options: list[Callable[[Command], Command]] = [
+        click.argument("from_step", metavar="[STEP]", required=False),
+        click.option(
+            "--at",
+            metavar="EVENT",
+            type=click.IntRange(1),
+            help="In place of STEP: begin with the state after this event.",
+        ),
+        iteration_option("Of a STEP inside loops: its round."),
+        click.option(
+            "--inputs", metavar="JSON|@FILE", help="An object that replaces the inputs of the execution."
+        ),
+        click.option(
+            "--result",
+            "results",
+            metavar="STEP=VALUE|STEP=@FILE",
+            multiple=True,
+            callback=parse_pairs,
+            help="Replaces the result of a step that is kept; in a loop 'discount[2]=VALUE'.",
+        ),
+        click.option(
+            "--workflow",
+            metavar="FILE",
+            shell_complete=complete_file_path,
+            help="Another definition: from the first step that differs, steps run again.",
+        ),
+        click.option(
+            "--version", type=click.IntRange(1), help="The same by a version of its registered workflow."
+        ),
+        click.option("--paused", is_flag=True, help="Start it held; `resume` lets it go."),
+        click.option(
+            "--dry-run",
+            is_flag=True,
+            help="Start nothing: say what is kept, what runs, and which writes go out again.",
+        ),
+        yes_option,
+        reason_option,
+        by_option,
+        change_request_options,
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def fork(addresses: list[str], execution_id: str, arguments: ForkArguments, *, as_json: bool) -> None:
+    """Start it and show it, or show what it would do."""
+    options = _options(arguments)
+    if arguments.from_step is not None and arguments.from_step.endswith("]") and arguments.path is None:
+        resolved = call_node(addresses, partial(_resolve_step, execution_id, arguments.from_step))
+        arguments, options["path"] = replace(arguments, from_step=resolved.step), resolved.path
+
+    async def check(client: Client) -> str:
+        return fork_warning(await client.fork(execution_id, arguments.from_step, dry_run=True, **options))
+
+    if not arguments.dry_run:
+        warn_first(addresses, check, yes=arguments.yes, masked=False)  # A forecast contains no values.
+        execution = call_node(
+            addresses, lambda client: client.fork(execution_id, arguments.from_step, **options)
+        )
+        show_changed([(execution.id, execution)], as_json=as_json)
+        return
+    forecast = call_node(
+        addresses, lambda client: client.fork(execution_id, arguments.from_step, dry_run=True, **options)
+    )
+    if as_json:
+        print_json(forecast.raw)
+        return
+    for line in forecast.lines:
+        click.echo(escape_unprintable(line))
+
+
+async def _resolve_step(execution_id: str, text: str, client: Client) -> StepTarget:
+    """`discount[2]` is a step in a round, unless a step has just this id."""
+    steps = (await client.get(execution_id, steps=True)).steps or ()
+    return StepTarget(text) if any(step.id == text for step in steps) else parse_step_target(text)
+
+
+def _options(arguments: ForkArguments) -> ForkOptions:
+    if (arguments.from_step is None) == (arguments.at is None):
+        raise click.UsageError("say where the fork begins: either before a STEP, or --at EVENT")
+    if arguments.path and arguments.from_step is None:
+        raise click.UsageError("--path is the round of a STEP; an event has all rounds as they were then")
+    if arguments.workflow is not None and arguments.version is not None:
+        raise click.UsageError("give either --workflow or --version")
+    inputs = None if arguments.inputs is None else json_value(arguments.inputs, "--inputs")
+    if inputs is not None and not isinstance(inputs, dict):
+        raise click.BadParameter("is not an object", param_hint="--inputs")
+    workflow = None
+    if arguments.workflow is not None:
+        source = read_workflow_file(arguments.workflow)
+        print_source_warnings(arguments.workflow, source)
+        workflow = source.json
+    return ForkOptions(
+        at=arguments.at,
+        path=arguments.path or (),
+        inputs=inputs,
+        results=arguments.results or None,
+        workflow=workflow,
+        version=arguments.version,
+        paused=arguments.paused,
+        reason=arguments.reason,
+        by=arguments.by,
+    )

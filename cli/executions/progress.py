@@ -1,0 +1,116 @@
+"""An execution as it goes on, and its end, which is the exit status of the command."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+
+import click
+from rich.live import Live
+
+from cli.common import exits
+from cli.debugging.paused_steps import BREAKPOINT, is_at_breakpoint
+from cli.executions.result_files import print_save_hint
+from cli.ui.output import (
+    StepBoard,
+    StepCount,
+    err_console,
+    event_line,
+    event_object,
+    live_console,
+    note,
+    one_line,
+    print_execution,
+    print_json,
+    print_json_line,
+)
+from cli.ui.wait_notices import WaitNotices
+from thaiyyal.client import Client, Event, Execution
+from thaiyyal.errors import ClientError
+
+_REFUSALS_SHOWN = 5
+
+
+async def follow(
+    client: Client, execution: Execution, count: StepCount, *, as_json: bool, lines: bool
+) -> Execution:
+    """The execution at its end. Meanwhile: a live board on a terminal, else lines if `lines`, else nothing."""
+    try:
+        events = _events_with_breakpoint_notices(client, execution.id)
+        if as_json or not err_console().is_terminal:
+            async for event in events:
+                count.update(event)
+                if lines and as_json:
+                    print_json_line(event_object(event))
+                elif lines:
+                    click.echo(event_line(event))
+        else:
+            await _draw(client, execution.id, events, count)
+        return await client.wait(execution.id)
+    except asyncio.CancelledError:
+        note(f"the execution goes on; follow it with: thaiyyal-node watch {execution.id}")
+        raise
+
+
+async def _events_with_breakpoint_notices(client: Client, execution_id: str) -> AsyncIterator[Event]:
+    """Its events. Of each step it is told once that it is held, if it still is: that may take a day."""
+    reported: set[str | None] = set()
+    async for event in client.events(execution_id):
+        yield event
+        if (
+            event.type != "step_waiting"
+            or not is_at_breakpoint(event.detail.get("waits_for"))
+            or event.step in reported
+        ):
+            continue
+        reported.add(event.step)
+        with suppress(ClientError):
+            reasons = (await client.why(execution_id))["reasons"]
+            for each in [
+                each for each in reasons if (each["code"], each["step"]) == (BREAKPOINT, event.step)
+            ][:1]:
+                WaitNotices().show_breakpoint(execution_id, each)
+
+
+async def _draw(client: Client, execution_id: str, events: AsyncIterator[Event], count: StepCount) -> None:
+    known = await client.get(execution_id, steps=True)
+    board = StepBoard(execution_id, [(step.id, step.type) for step in known.steps or () if not step.path])
+    with Live(board, console=live_console(stderr=True), refresh_per_second=12, transient=False):
+        async for event in events:
+            count.update(event)
+            board.update(event)
+
+
+async def fetch_access_denials(client: Client, execution: Execution) -> list[str]:
+    """What the steps of a failed one were refused, beside its error: a library only says that it cannot connect."""
+    if execution.error is None:
+        return []
+    try:
+        refused = (await client.why(execution.id)).get("refused", ())
+    except ClientError:
+        return []
+    return [each["text"] for each in refused if each["text"] not in execution.error.message]
+
+
+def finish(
+    execution: Execution, count: StepCount | None, *, as_json: bool, refusals: Sequence[str] = ()
+) -> None:
+    """Print an ended execution; the command's exit status follows from it."""
+    if as_json:
+        print_json(execution.raw)
+    else:
+        print_execution(execution, count=count)
+        for text in refusals[:_REFUSALS_SHOWN]:
+            click.echo(f"refused   {one_line(text)}")
+        if refusals:
+            note(f"what would change that: thaiyyal-node why {execution.id}")
+        if count is not None:  # a node has it
+            print_save_hint(execution)
+    exit_unless_completed(execution.status)
+
+
+def exit_unless_completed(status: str) -> None:
+    """The exit status of a command that ran an execution to its end."""
+    if status != "completed":
+        raise SystemExit(exits.NOT_OK)

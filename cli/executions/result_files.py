@@ -1,0 +1,88 @@
+"""`get --save`: the files of a result, written where they are wanted."""
+
+from __future__ import annotations
+
+import mimetypes
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from cli.common import exits
+from cli.ui.output import note, size_text
+from thaiyyal.client import Execution
+from thaiyyal.files import File
+
+
+def save_files(result: Any, target: str) -> None:
+    """Into a directory under their own names, or the only one into a file. Ends the command where that cannot be.
+
+    Names come from outside, so nothing that is there already is written over but a file that was named outright.
+    """
+    files = list(_files_in(result, ""))
+    path = Path(target)
+    if not files:
+        raise exits.Stop("the result has no files; without --save it is shown", exits.NOT_OK)
+    if not path.is_dir() and not target.endswith("/"):
+        if len(files) > 1:
+            raise exits.Stop(
+                f"the result has {len(files)} files: give a directory, or {target}/", exits.USAGE
+            )
+        _write(path, files[0][1], "wb")
+        return
+    try:
+        path.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise exits.Stop(
+            f"{path} is no directory, and cannot be one: {error.strerror}", exits.NOT_OK
+        ) from None
+    taken: set[str] = set()
+    for location, file in files:
+        name = _name_of(location, file)
+        if name in taken:  # of two with one name the second tells where it stands
+            name = f"{_as_name(location)}-{name}"
+        taken.add(name)
+        _write(path / name, file, "xb")
+
+
+def print_save_hint(execution: Execution) -> None:
+    """How to get the files of a result, which is shown without their content."""
+    if next(_files_in(execution.final_output, ""), None) is not None:
+        note(f"its files: thaiyyal-node get {execution.id} --save DIR")
+
+
+def _files_in(value: Any, location: str) -> Iterator[tuple[str, File]]:
+    if isinstance(value, File):
+        yield location, value
+    elif isinstance(value, dict):
+        for key, item in value.items():
+            yield from _files_in(item, f"{location}-{key}")
+    elif isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _files_in(item, f"{location}-{index}")
+
+
+def _name_of(location: str, file: File) -> str:
+    """Its own name without folders; else where it stands in the result."""
+    name = re.split(r"[/\\]", file.name or "")[-1].strip()
+    if name.strip(".") and name.isprintable():
+        return name
+    extension = mimetypes.guess_extension((file.type or "").partition(";")[0].strip()) or ".bin"
+    return _as_name(location) + extension
+
+
+def _as_name(location: str) -> str:
+    return re.sub(r"[^\w.-]+", "_", location).strip("-.") or "result"
+
+
+def _write(path: Path, file: File, mode: str) -> None:
+    try:
+        with path.open(mode) as target:
+            target.write(file)
+    except FileExistsError:
+        raise exits.Stop(
+            f"{path} is there already; move it, or give another directory", exits.NOT_OK
+        ) from None
+    except OSError as error:
+        raise exits.Stop(f"{path}: {error.strerror or error}", exits.NOT_OK) from None
+    note(f"{path}  {size_text(len(file))}")

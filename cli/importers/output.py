@@ -1,0 +1,117 @@
+"""What `import` writes, and what it says."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from cli.common import exits
+from cli.ui.hints import with_program_name
+from cli.ui.output import one_line, out_console
+from node.features.importers.converters.engines import ENGINES
+from node.features.importers.converters.report import ImportPrerequisite, ImportResult, schedule_path
+
+_HEADINGS: Final = {"not_carried_over": "Not carried over", "different": "Different"}
+
+
+def write_imported_files(
+    imported: ImportResult, folder: Path, *, source: Path | None, force: bool
+) -> list[Path]:
+    """The paths of the workflows and the other files. Ends the command before the first, if one may not be written."""
+    texts = [
+        (folder / f"{id}.json", json.dumps(tree, indent=2, ensure_ascii=False) + "\n")
+        for id, tree in imported.workflows.items()
+    ]
+    texts += [(folder / path, text) for path, text in imported.files.items()]
+    try:
+        _check_targets(texts, folder, source, force=force)
+        for path, text in texts:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(text.encode(errors="replace"))
+    except OSError as error:
+        raise exits.Stop(f"{error.filename} cannot be written: {error.strerror}", exits.USAGE) from None
+    return [path for path, _ in texts]
+
+
+def _check_targets(texts: list[tuple[Path, str]], folder: Path, source: Path | None, *, force: bool) -> None:
+    inside, others = Path(os.path.realpath(folder)), []
+    for path, text in texts:
+        if not Path(os.path.realpath(path)).is_relative_to(inside):
+            raise exits.Stop(one_line(f"{path} leads out of {folder}: name another --output"), exits.USAGE)
+        if not path.exists():
+            continue
+        if source is not None and path.samefile(source):
+            raise exits.Stop(f"{path} is the file that is imported: name another --output", exits.USAGE)
+        if not force and path.read_bytes() != text.encode(errors="replace"):
+            others.append(str(path))
+    if others:
+        which = f"{others[0]} is" if len(others) == 1 else f"{others[0]} and {len(others) - 1} more are"
+        text = f"{which} there already, and nothing was written: name another --output, or write over it with --force"
+        raise exits.Stop(text, exits.USAGE)
+
+
+def print_import_report(imported: ImportResult, file: str, folder: Path, written: list[Path]) -> None:
+    console = out_console()
+    for line in _lines(imported, file, folder, written):
+        console.print(one_line(line))
+
+
+def _lines(imported: ImportResult, file: str, folder: Path, written: list[Path]) -> Iterator[str]:
+    counts = Counter(each.verdict for each in imported.constructs)
+    yield (
+        f"{file} ({ENGINES[imported.engine]}): {counts['same']} the same, {counts['different']} different, "
+        f"{counts['not_carried_over']} not carried over"
+    )
+    for verdict, heading in _HEADINGS.items():
+        alike: dict[str, list[str]] = {}
+        for each in imported.constructs:
+            if each.verdict == verdict:
+                where = f" of {each.workflow}" if len(imported.workflows) > 1 and each.workflow else ""
+                step = (
+                    f", step {each.steps[0]}{where}" if each.steps and verdict == "not_carried_over" else ""
+                )
+                alike.setdefault(each.how, []).append(f"{each.name} ({each.kind}{step})")
+        if alike:
+            yield from ("", heading)
+        for how, names in alike.items():
+            yield from (f"  {', '.join(names)}", f"    {how}")
+    yield from ("", "Written", *(f"  {path}" for path in written), "", "Next")
+    if not imported.is_complete:
+        yield "  Put something in the place of what is not carried over. Its steps fail; `_source` has what they were."
+    for kind in ("package", "connection", "secret", "workflow"):
+        for needed in imported.to_make:
+            if needed.kind == kind:
+                yield _setup_instruction(needed, imported, folder)
+    for id in reversed(imported.workflows):
+        yield _command("workflows", "register", str(folder / f"{id}.json"))
+    yield from (
+        _setup_instruction(each, imported, folder)
+        for each in imported.to_make
+        if each.kind in ("schedule", "trigger")
+    )
+
+
+def _setup_instruction(needed: ImportPrerequisite, imported: ImportResult, folder: Path) -> str:
+    name = needed.name
+    if needed.kind == "package" and f"{name}/pyproject.toml" in imported.files:
+        return f"{_command('packages', 'add', str(folder / name))}   # When its stubs are filled in."
+    if needed.kind == "secret":
+        command = _command("secret", "set", name)
+    elif needed.kind == "connection" and needed.type:
+        command = _command("connections", "set", name, "--type", needed.type)
+    elif needed.kind == "package":
+        command = _command("packages", "add", name)
+    elif needed.kind in ("schedule", "trigger") and schedule_path(name) in imported.files:
+        return _command("schedules", "put", name, str(folder / schedule_path(name)))
+    else:
+        return f"  Make the {needed.kind} {name}. {needed.about}"
+    return f"{command}   # {needed.about}"
+
+
+def _command(*words: str) -> str:
+    return f"  {with_program_name('thaiyyal-node ')}{shlex.join(words)}"

@@ -1,0 +1,262 @@
+"""How steps and triggers reach databases, queues and services: `set NAME`, `test NAME`, `list`, `types`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
+from typing import Any, TypeVar
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.integrations.connection_fields import is_secret, json_types_of, read_connection_fields
+from cli.ui.output import (
+    abbreviate_list,
+    age_text,
+    note,
+    one_line,
+    print_json,
+    print_table,
+    report_result,
+    value_text,
+)
+from thaiyyal.api.integrations.connections import ConnectionType, StoredConnection
+from thaiyyal.errors import ApiError
+
+SECTION = "Run workflows"
+ORDER = 58
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+command = CommandGroup()
+
+
+def _field_options(function: F) -> F:
+    """`type`, and the arguments of `fields_from`."""
+    for option in (
+        click.option("--unset", multiple=True, metavar="FIELD", help="Take this field away."),
+        click.option(
+            "--ask",
+            "asked",
+            multiple=True,
+            metavar="FIELD",
+            help="Ask for it without showing it; without a terminal, read it from standard input.",
+        ),
+        click.option(
+            "-f",
+            "--field",
+            "written",
+            multiple=True,
+            metavar="FIELD=VALUE",
+            help="@FILE reads the value from a file, @- from standard input; @@ is a plain @.",
+        ),
+        click.option("--type", metavar="TYPE", help="Of a new one: `connections types` lists them."),
+    ):
+        function = option(function)
+    return function
+
+
+@command.command("set")
+@click.argument("name")
+@_field_options
+@change_request_options
+@node_option
+@json_option
+def set_command(
+    name: str, type: str | None, addresses: list[str], as_json: bool, **given: Sequence[str]
+) -> None:
+    """Keep a connection, or change some of its fields; the others stay.
+
+    \b
+      thaiyyal-node connections set shop --type postgres \\
+        -f host=db.example.com -f database=shop -f user=etl --ask password
+      thaiyyal-node connections set shop -f password=@password.txt
+      thaiyyal-node connections set billing --type http \\
+        -f base_url=https://example.com/v1 --ask token
+
+    A change of where it leads (host, port, tls, …) needs its secrets again.
+    """
+    fields = read_connection_fields(_type_for(addresses, name, type), **given)
+    saved = call_node(addresses, lambda client: client.connections.set(name, fields, type=type))
+    report_result(f"kept; try it with: thaiyyal-node connections test {name}", asdict(saved), as_json=as_json)
+
+
+@command.command("test")
+@click.argument("name")
+@_field_options
+@node_option
+@json_option
+def test_command(
+    name: str, type: str | None, addresses: list[str], as_json: bool, **given: Sequence[str]
+) -> None:
+    """Try a connection from each node that runs steps. The status is 1 if it fails on any.
+
+    With fields it is tried as it would be after `set`, and nothing is kept.
+    """
+    fields = read_connection_fields(_type_for(addresses, name, type), **given) if any(given.values()) else {}
+    found = call_node(addresses, lambda client: client.connections.test(name, fields, type=type))
+    if as_json:
+        print_json(asdict(found))
+    elif not found.nodes:
+        note("no node that runs steps is up: thaiyyal-node members")
+    else:
+        for each in found.nodes:
+            failed = f"failed at {each.field}" if each.field else "failed"
+            outcome = f"{each.text}, {each.ms} ms" if each.ok else f"{failed}: {each.text}"
+            click.echo(one_line(f"{each.node}: {outcome}"))
+    if not found.ok:
+        raise click.exceptions.Exit(exits.NOT_OK)
+
+
+@command.command("list")
+@click.option("--type", metavar="TYPE", help="Only those of this type.")
+@node_option
+@json_option
+def list_command(type: str | None, addresses: list[str], as_json: bool) -> None:
+    """Show the connections, who uses them, and their last errors."""
+    found = call_node(addresses, lambda client: client.connections.list(type=type))
+    if as_json:
+        print_json([asdict(each) for each in found])
+    elif not found:
+        note("no connections yet; keep one with: thaiyyal-node connections set NAME --type TYPE")
+    else:
+        rows = [
+            (
+                each.name,
+                each.type,
+                age_text(each.changed_at) or "in a file",
+                abbreviate_list(_users(each)),
+                _error(each),
+            )
+            for each in found
+        ]
+        print_table(("NAME", "TYPE", "CHANGED", "USED BY", "LAST ERROR"), rows, whole=("NAME",))
+
+
+@command.command("show")
+@click.argument("name")
+@node_option
+@json_option
+def show_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Show one with its fields; nothing shows the secret ones."""
+    found = call_node(addresses, lambda client: client.connections.get(name))
+    if as_json:
+        print_json(asdict(found))
+        return
+    since = f"changed {age_text(found.changed_at)}" if found.changed_at else "in a node's --http-clients file"
+    lines = [f"{found.name}: {found.type}, {since}"]
+    lines += [f"  {field} = {value_text(value)}" for field, value in found.fields.items()]
+    lines += [f"  {field} = [secret]" for field in found.secrets]
+    lines += [f"allowed: {', '.join(found.allowed)}"] * bool(found.allowed)
+    lines += [f"used by: {', '.join(_users(found)) or 'no registered workflow or schedule'}"]
+    lines += [f"last error: {_error(found)}"] * bool(found.last_error)
+    click.echo("\n".join(map(one_line, lines)))
+
+
+@command.command("allow")
+@click.argument("name")
+@click.argument("places", nargs=-1, required=True)
+@click.option("--remove", is_flag=True, help="Take these back.")
+@change_request_options
+@node_option
+@json_option
+def allow_command(
+    name: str, places: Sequence[str], remove: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Let one connection reach a private HOST:PORT, or a folder of the nodes. For admins of the cluster.
+
+    \b
+      thaiyyal-node connections allow shop db.internal:5432
+      thaiyyal-node connections allow stock /data/stock
+    """
+    added, removed = ((), places) if remove else (places, ())
+    saved = call_node(addresses, lambda client: client.connections.allow(name, *added, remove=removed))
+    report_result(
+        f"allowed for {name}: {', '.join(saved.allowed) or 'nothing'}", asdict(saved), as_json=as_json
+    )
+
+
+@command.command("remove")
+@click.argument("name")
+@click.option("--force", is_flag=True, help="Also if a workflow or schedule uses it.")
+@change_request_options
+@node_option
+def remove_command(name: str, force: bool, addresses: list[str]) -> None:
+    """Forget a connection. Steps that name it fail from then on."""
+    call_node(addresses, lambda client: client.connections.remove(name, force=force))
+    note("removed")
+
+
+@command.command("types")
+@click.argument("type", required=False)
+@node_option
+@json_option
+def types_command(type: str | None, addresses: list[str], as_json: bool) -> None:
+    """Show the types of connection, or the fields of one."""
+    if type is not None:
+        found = _type_named(addresses, type)
+        if as_json:
+            print_json(asdict(found))
+        else:
+            _print_fields(found)
+        return
+    types = call_node(addresses, lambda client: client.connections.types())
+    if as_json:
+        print_json([asdict(each) for each in types])
+        return
+    rows = [
+        (
+            each.name,
+            f"{each.package} {each.version}" if each.package else "built in",
+            each.does.partition("\n")[0],
+        )
+        for each in types
+    ]
+    print_table(("TYPE", "PACKAGE", "WHAT IT IS"), rows, whole=("TYPE",))
+
+
+def _print_fields(type: ConnectionType) -> None:
+    rows = []
+    for name, schema in type.schema.get("properties", {}).items():
+        takes = (
+            "secret"
+            if is_secret(schema)
+            else " | ".join(map(str, schema.get("enum") or json_types_of(schema)))
+        )
+        default = "" if schema.get("default") in (None, "") else value_text(schema["default"])
+        is_required = name in type.schema.get("required", ())
+        rows.append((name, takes, "required" if is_required else default, schema.get("description", "")))
+    print_table(("FIELD", "TAKES", "DEFAULT", "WHAT IT IS"), rows, whole=("FIELD",))
+
+
+def _type_for(addresses: list[str], name: str, type: str | None) -> ConnectionType:
+    try:
+        type = type or call_node(addresses, lambda client: client.connections.get(name)).type
+    except ApiError as error:
+        if error.code != "not_found":
+            raise
+        text = f"there is no connection {name} yet: say its --type (`thaiyyal-node connections types`)"
+        raise exits.Stop(text, exits.REFUSED) from None
+    return _type_named(addresses, type)
+
+
+def _type_named(addresses: list[str], name: str) -> ConnectionType:
+    types = {each.name: each for each in call_node(addresses, lambda client: client.connections.types())}
+    if name not in types:
+        advice = f"take one of {', '.join(types)}, or add its package by `thaiyyal-node packages add`"
+        raise exits.Stop(f"no package has the type {name}; {advice}", exits.REFUSED)
+    return types[name]
+
+
+def _users(connection: StoredConnection) -> list[str]:
+    by = connection.used_by
+    others = [f"{by['others']} not named here"] * bool(by["others"])
+    return [*by["workflows"], *(f"schedule {name}" for name in by["schedules"]), *others]
+
+
+def _error(connection: StoredConnection) -> str:
+    error = connection.last_error
+    return one_line(f"{age_text(error['at'])} on {error['node']}: {error['text']}") if error else ""

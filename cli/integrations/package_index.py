@@ -1,0 +1,283 @@
+"""uv and the package index, as `packages add` uses them. The index's address and password stay on this machine: they
+are in no argument of uv, and in no message."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import http.client
+import netrc
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+import urllib.request
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+from urllib.parse import unquote, urlsplit
+
+from packaging.utils import parse_wheel_filename
+
+from cli.common import exits
+from cli.ui.output import strip_control_chars
+from cli.ui.wait_notices import waiting_for
+from node.features.integrations.packages.machines import MachineKind
+from node.features.integrations.packages.state import wheel_bytes_max
+from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST
+
+_INDEX_VARIABLES: Final = ("UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL")
+_EXTRA_INDEX_VARIABLES: Final = ("UV_INDEX", "UV_EXTRA_INDEX_URL")
+_PATH_VARIABLES: Final = ("SSL_CERT_FILE", "SSL_CERT_DIR", "NETRC", "UV_CONFIG_FILE", "UV_DEFAULT_INDEX")
+_ACCESS_HINT: Final = "a login goes into --index-url or ~/.netrc, a CA into SSL_CERT_FILE"
+_GLIBCS: Final = (17, 28, *range(31, 41))  # that uv has a platform for
+_UV_TIMEOUT_S: Final = 900.0
+_READ_TIMEOUT_S: Final = 60.0
+
+
+class WheelResolutionError(exits.Stop):
+    """There are no wheels that do for a kind of machine."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(strip_control_chars(message), exits.NOT_OK)
+
+
+class LockedWheel(NamedTuple):
+    """A wheel of a pylock.toml. `sha256` is empty where an index tells none."""
+
+    name: str
+    version: str
+    file: str
+    url: str
+    sha256: str
+
+
+def read_lock(text: str, folder: Path) -> list[LockedWheel]:
+    """Its wheels. `folder`: where its paths begin. Raises ValueError."""
+    found = []
+    try:
+        for package in tomllib.loads(text)["packages"]:
+            for each in [package["archive"]] if "archive" in package else package.get("wheels", ()):
+                url = each.get("url") or (folder / each["path"]).resolve().as_uri()
+                file = Path(each.get("name") or unquote(urlsplit(url).path)).name
+                name, version, _, _ = parse_wheel_filename(file)
+                found.append(
+                    LockedWheel(name, str(version), file, url, each.get("hashes", {}).get("sha256", ""))
+                )
+    except (KeyError, TypeError, AttributeError) as error:
+        raise ValueError(f"it is not laid out as PEP 751 says ({error})") from None
+    return found
+
+
+def sha256_of(path: Path) -> str:
+    """Raises OSError."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+@dataclass(frozen=True, slots=True)
+class PackageIndex:
+    """`url`: what was typed; without it that of the environment, of uv's settings, or PyPI. `scratch`: for files."""
+
+    scratch: Path
+    url: str | None = field(default=None, repr=False)
+    is_off: bool = False
+
+    def build(self, project: Path) -> Path:
+        """The wheel of a folder with a pyproject.toml. Raises Stop."""
+        built = self.scratch / "built"
+        self._uv(
+            f"{project} cannot be built", "build", "--wheel", "--out-dir", str(built), str(project.resolve())
+        )
+        return next(built.glob("*.whl"))
+
+    def resolve(
+        self,
+        requirement: str,
+        machine: MachineKind,
+        *,
+        constraints: Sequence[str],
+        preferred: Sequence[str],
+        folders: Sequence[Path],
+    ) -> list[LockedWheel]:
+        """The best wheel of each library. `preferred`: pins that are taken where they fit. Raises Unresolved, Stop."""
+        inputs = {
+            "wanted": [requirement],
+            "constraints": constraints,
+            "given": [f"{PROVIDED_BY_HOST}; python_version < '3'"],
+        }
+        for name, lines in inputs.items():
+            (self.scratch / f"{name}.txt").write_text("\n".join(lines))
+        lock = self.scratch / "pylock.toml"
+        lock.write_text(_seed_lock(preferred))
+        self._uv(
+            f"no wheels were found for {machine.name}",
+            *("pip", "compile", "wanted.txt", "--constraints", "constraints.txt", "--overrides", "given.txt"),
+            *("--output-file", lock.name, "--only-binary", ":all:"),
+            *("--python-version", machine.python, "--python-platform", uv_platform(machine.platform)),
+            *(f"--find-links={each.resolve().as_uri()}" for each in folders),
+        )
+        best: dict[str, LockedWheel] = {}
+        for each in sorted(
+            read_lock(lock.read_text(), self.scratch), key=lambda each: machine.rank_of(each.file)
+        ):
+            best.setdefault(each.name, each)
+        return list(best.values())
+
+    def fetch(self, wheel: LockedWheel) -> Path:
+        """With the hash that the index has told. Raises Stop."""
+        address = urlsplit(wheel.url)
+        path = Path(unquote(address.path)) if address.scheme == "file" else self.scratch / wheel.file
+        if not path.exists():
+            try:
+                path.write_bytes(self._download(wheel))
+            except (OSError, ValueError, http.client.HTTPException) as error:
+                text = f"{wheel.file} cannot be fetched from {address.hostname}: {error}"
+                raise exits.Stop(strip_control_chars(f"{text}; {_ACCESS_HINT}"), exits.NOT_OK) from None
+        if wheel.sha256 and (found := sha256_of(path)) != wheel.sha256:
+            text = f"{wheel.file} has the sha256 {found}, and its index says {wheel.sha256}"
+            raise exits.Stop(
+                strip_control_chars(f"{text}: nothing was added; tell whoever runs that index"), exits.NOT_OK
+            )
+        return path
+
+    def _download(self, wheel: LockedWheel) -> bytes:
+        address = urlsplit(wheel.url)
+        if address.scheme not in ("http", "https"):
+            raise ValueError("its address is neither http nor https")
+        bare = address._replace(netloc=address.netloc.rpartition("@")[2]).geturl()
+        request = urllib.request.Request(bare, headers={"User-Agent": "thaiyyal-node"})  # noqa: S310 - checked above
+        if login := self._credentials(wheel.url):
+            request.add_unredirected_header(
+                "Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"
+            )
+        with (
+            waiting_for("the package index to send the wheels"),
+            urllib.request.urlopen(request, timeout=_READ_TIMEOUT_S) as response,  # noqa: S310
+        ):
+            content: bytes = response.read(wheel_bytes_max + 1)
+        if len(content) > wheel_bytes_max:
+            raise exits.Stop(
+                f"{wheel.file} has more than {wheel_bytes_max} bytes (limit: wheel_bytes_max)", exits.NOT_OK
+            )
+        return content
+
+    def _credentials(self, url: str) -> str:
+        """`user:password`; that of an index goes to its own host alone."""
+        target = urlsplit(url)
+        for each in map(urlsplit, [*self._all_urls(), url]):
+            if each.username and (each.scheme, each.hostname, each.port) == (
+                target.scheme,
+                target.hostname,
+                target.port,
+            ):
+                return f"{unquote(each.username)}:{unquote(each.password or '')}"
+        with suppress(OSError, netrc.NetrcParseError):
+            if found := netrc.netrc(os.environ.get("NETRC")).hosts.get(target.hostname or ""):
+                return f"{found[0]}:{found[2]}"
+        return ""
+
+    def _default_url(self) -> str:
+        return self.url or next(filter(None, map(os.environ.get, _INDEX_VARIABLES)), "")
+
+    def _all_urls(self) -> list[str]:
+        """All that uv is given, without the names that it allows before them."""
+        extra = [each for name in _EXTRA_INDEX_VARIABLES for each in os.environ.get(name, "").split()]
+        given = [self.url] if self.url else [self._default_url(), *extra]
+        return [re.sub(r"^[\w.-]+=", "", each) for each in given if each]
+
+    def _uv(self, failure: str, *arguments: str) -> None:
+        if not all(map(_is_valid_index_url, self._all_urls())):  # uv would show it, with its password
+            raise exits.Stop(
+                "the address of the index cannot be read: write https://USER:PASSWORD@HOST/simple, with %2F, %3F, "
+                "%23 and %20 for /, ?, # and a space in the password",
+                exits.USAGE,
+            )
+        left_out = (*_INDEX_VARIABLES, *(_EXTRA_INDEX_VARIABLES if self.url else ()))
+        environment = {name: value for name, value in os.environ.items() if name not in left_out}
+        if self._default_url():
+            environment["UV_DEFAULT_INDEX"] = self._default_url()
+        for name in _PATH_VARIABLES:  # uv runs in another folder
+            if os.path.exists(environment.get(name, "")):
+                environment[name] = os.path.abspath(environment[name])
+        command = [
+            _find_uv(),
+            *arguments,
+            "--python",
+            sys.executable,
+            "--no-python-downloads",
+            "--color=never",
+        ]
+        command += ["--no-index"] * self.is_off + ["--no-config"] * bool(self.url)
+        try:
+            with waiting_for("uv to resolve or build the package"):
+                done = subprocess.run(  # noqa: S603
+                    command,
+                    cwd=self.scratch,
+                    env=environment,
+                    stdin=subprocess.DEVNULL,
+                    capture_output=True,
+                    text=True,
+                    timeout=_UV_TIMEOUT_S,
+                )
+        except subprocess.TimeoutExpired:
+            raise exits.Stop(
+                f"{failure}: uv has not ended within {_UV_TIMEOUT_S:g} s", exits.NOT_OK
+            ) from None
+        if done.returncode:
+            stderr = "\n".join(line for line in done.stderr.splitlines() if not line.startswith("warning:"))
+            stderr = re.sub(r"(?<=://)\S*@", "", stderr)[-3000:]
+            if "Failed to fetch" in stderr:  # no reason to leave a kind of machine out
+                text = f"the index cannot be asked; uv says:\n{stderr}\nCheck its address; {_ACCESS_HINT}."
+                raise exits.Stop(strip_control_chars(text), exits.NOT_OK)
+            raise WheelResolutionError(f"{failure}; uv says:\n{stderr}")
+
+
+def _is_valid_index_url(text: str) -> bool:
+    """Of a folder, or one in which it is clear where the login ends."""
+    try:
+        parts = urlsplit(text)
+        is_remote = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        return False
+    if not is_remote:
+        return parts.scheme == "file" or os.path.isdir(text)
+    is_cut = "@" in parts.query + parts.fragment or re.search("[^/]@", parts.path)
+    return " " not in parts.netloc and not is_cut
+
+
+def _seed_lock(pins: Sequence[str]) -> str:
+    """uv keeps the versions that it finds in the file that it is to write."""
+    rows = ['{{ name = "{}", version = "{}" }}'.format(*pin.split("==")) for pin in dict.fromkeys(pins)]
+    return f'lock-version = "1.0"\ncreated-by = "uv"\npackages = [{", ".join(rows)}]\n'
+
+
+def uv_platform(platform: str) -> str:
+    """What uv calls a machine whose best wheels have this tag."""
+    found = re.fullmatch(r"([a-z]+)_(?:\d+_(\d+)_)?(\w+)", platform)
+    if found is None:
+        return platform
+    system, minor, processor = found[1], int(found[2] or 0), found[3].replace("arm64", "aarch64")
+    if system == "manylinux":
+        return f"{processor}-manylinux_2_{max((each for each in _GLIBCS if each <= minor), default=17)}"
+    return f"{processor}-" + {"macosx": "apple-darwin", "musllinux": "unknown-linux-musl"}.get(
+        system, "unknown-linux-gnu"
+    )
+
+
+def _find_uv() -> str:
+    with suppress(ImportError, FileNotFoundError):
+        from uv import find_uv_bin
+
+        return find_uv_bin()
+    if found := shutil.which("uv"):
+        return found
+    raise exits.Stop(
+        "building a package and finding its libraries need uv: `thaiyyal-node python -m pip install uv`; or name a "
+        "folder that has all the wheels",
+        exits.USAGE,
+    )

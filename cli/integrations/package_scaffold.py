@@ -1,0 +1,46 @@
+"""`packages new`: a step package to begin with, made of the files in package_template/."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from string import Template
+from typing import Final
+
+import click
+
+from cli.common import exits
+from cli.ui.output import note
+
+_TEMPLATE: Final = Path(__file__).with_name("package_template")
+_NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:[-_][a-z0-9]+)*")
+_NAME_CHARS_MAX: Final = 60
+
+
+@click.command("new")
+@click.argument("name")
+def new_command(name: str) -> None:
+    """Write a package into ./NAME: steps, a connection and a trigger, with tests that need no node."""
+    if len(name) > _NAME_CHARS_MAX or not _NAME.fullmatch(name):
+        raise click.UsageError(
+            f"{name[:80]!r} is no name for a package: up to {_NAME_CHARS_MAX} lower-case letters, digits and `-`, "
+            "beginning with a letter, such as acme"
+        )
+    folder, word = Path(name), name.replace("-", "_")
+    words = {
+        "name": word,
+        "Name": word.title().replace("_", ""),
+        "package": f"{word}_steps".replace("_", "-"),
+    }
+    try:
+        if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+            raise exits.Stop(f"{folder} is there already; choose another name or place", exits.USAGE)
+        folder.mkdir(exist_ok=True)
+        for source in sorted(_TEMPLATE.glob("*.in")):
+            path = folder / source.stem.replace("NAME", word)
+            path.write_text(Template(source.read_text()).substitute(words))
+            click.echo(path)
+    except OSError as error:
+        raise exits.Stop(f"{error.filename}: {error.strerror}", exits.NOT_OK) from None
+    note(f"\nTry it:\n  cd {folder}\n  thaiyyal-node python -m unittest")
+    note("  thaiyyal-node packages add .\n  thaiyyal-node run workflow.json")

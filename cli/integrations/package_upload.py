@@ -1,0 +1,69 @@
+"""A package and its libraries, from where they are into the cluster."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from cli.common import exits
+from cli.common.node_calls import call_node
+from cli.ui.output import abbreviate_list, note, size_text, strip_control_chars
+from cli.ui.wait_notices import waiting_for
+from thaiyyal import Client
+from thaiyyal.api.integrations.packages import Package
+
+
+def add_package(
+    addresses: list[str],
+    source: str,
+    *,
+    folders: Sequence[Path] = (),
+    index_url: str | None = None,
+    no_index: bool = False,
+    lock: Path | None = None,
+    partial: bool = False,
+) -> Package:
+    """The arguments are those of `packages add`. Ends the command where the wheels are not to be had."""
+    import msgspec
+
+    from cli.integrations.package_index import PackageIndex
+    from cli.integrations.package_wheels import VersionNotBundled, WheelCollector
+    from node.errors import RequestInvalid
+    from node.features.integrations.packages.machines import MachineKind
+
+    members = call_node(addresses, lambda client: client.packages.machines())
+    if members["unasked"]:
+        note(f"not asked for their Python, as they are down: {abbreviate_list(members['unasked'])}")
+    with tempfile.TemporaryDirectory(prefix="thaiyyal-packages-") as scratch:
+        try:
+            collector = WheelCollector(
+                source, PackageIndex(Path(scratch), index_url, no_index), folders=folders, lock=lock
+            )
+            stored_pins = call_node(addresses, lambda client: _stored_pins(client, collector.name))
+            wheels = collector.wheels(
+                msgspec.convert(members["machines"], list[MachineKind]), kept=stored_pins, partial=partial
+            )
+        except VersionNotBundled as error:  # A script may add a version again after the program was upgraded.
+            for stored in call_node(addresses, lambda client: client.packages.list()):
+                if stored.name == error.name and stored.version in error.specifier:
+                    return call_node(addresses, lambda client: client.packages.get(stored.pin))  # noqa: B023
+            raise
+        except (RequestInvalid, OSError) as error:
+            raise exits.Stop(strip_control_chars(str(error)), exits.NOT_OK) from None
+        size = size_text(sum(path.stat().st_size for path in wheels))
+        note(f"sending {len(wheels)} wheel{'s' * (len(wheels) != 1)} ({size}) to be tried")
+        with waiting_for(f"the nodes to check and unpack {collector.name}"):
+            return call_node(
+                addresses, lambda client: client.packages.add(wheels, name=collector.name, partial=partial)
+            )
+
+
+async def _stored_pins(client: Client, name: str) -> dict[str, list[str]]:
+    """Their pins, by the versions that the cluster has of a package."""
+    versions = [
+        await client.packages.get(each.pin) for each in await client.packages.list() if each.name == name
+    ]
+    return {
+        one.version: [f"{each['name']}=={each['version']}" for each in one.wheels or ()] for one in versions
+    }

@@ -1,0 +1,224 @@
+"""From what `packages add` is given to the wheels for every kind of machine in the cluster.
+
+What lies on this machine goes before what an index has under the same name; where that is enough, no index is asked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from packaging.requirements import InvalidRequirement, Requirement
+from packaging.utils import canonicalize_name
+from packaging.version import Version
+
+from cli.common import exits
+from cli.common.files import read_text
+from cli.integrations.package_index import (
+    LockedWheel,
+    PackageIndex,
+    WheelResolutionError,
+    read_lock,
+    sha256_of,
+)
+from cli.templates.bundled_wheels import build_bundled_wheel
+from cli.ui.output import note, strip_control_chars
+from node.coordinator.state.resources.packages import Wheel
+from node.features.integrations.packages.machines import MachineKind
+from node.features.integrations.packages.wheel_files import InspectedWheel, find_package_wheel, read_wheel
+from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+
+_FIRST_PARTY_PREFIX: Final = "thaiyyal-"
+"""The project's own packages are on no public index: whatever has such a name there is a stranger's."""
+
+
+class VersionNotBundled(exits.Stop):
+    """The user asked for one of the project's packages in a version that this release does not bundle."""
+
+    def __init__(self, requirement: Requirement, bundled: str) -> None:
+        self.name, self.specifier = canonicalize_name(requirement.name), requirement.specifier
+        text = (
+            f"this release bundles {self.name} {bundled}, which does not match {self.specifier}. Leave out the version"
+            f" to add {bundled}. To add an older version, run this command with the release that bundled it"
+        )
+        super().__init__(strip_control_chars(text), exits.NOT_OK)
+
+
+class WheelCollector:
+    """Of one package. Everything raises Stop, RequestInvalid and OSError."""
+
+    def __init__(
+        self, source: str, index: PackageIndex, *, folders: Sequence[Path], lock: Path | None
+    ) -> None:
+        self._index = index
+        self._folders = list(folders)
+        self._lock = lock
+        self._locked = _read_lock_file(lock) if lock else []
+        self._local: dict[Wheel, Path] = {}
+        self._requested = self._requirement(source)
+        self.name: str = canonicalize_name(self._requested.name)
+        for folder in folders:
+            self._add_local(_wheels_in(folder))
+        if lock:
+            versions = {(each.name, each.version) for each in self._locked}
+            self._local = {
+                each: path
+                for each, path in self._local.items()
+                if (each.name, each.version) in versions or (each.name == self.name and _is_path(source))
+            }
+        is_local = any(each.name == self.name for each in self._local)
+        if not is_local and not index.url and (wheel := build_bundled_wheel(self.name, index.scratch)):
+            self._add_local([wheel])
+        own = [each.version for each in self._local if each.name == self.name]
+        if fitting := list(self._requested.specifier.filter(own)):
+            self._pin_version(max(fitting, key=Version))
+        elif own and not is_local:
+            raise VersionNotBundled(self._requested, own[0])
+        elif own:
+            raise _stop(f"{source} is not among the wheels here, which have {', '.join(sorted(set(own)))}")
+        else:
+            self._check_origin(self.name)
+
+    def wheels(
+        self, machines: Sequence[MachineKind], *, kept: Mapping[str, Sequence[str]], partial: bool
+    ) -> dict[Path, list[str]]:
+        """Each with the machines that it is for. `kept`: the pins of the libraries, by the versions that the cluster
+        has of the package."""
+        found: dict[Path, list[str]] = {}
+        versions = {version: list(pins) for version, pins in kept.items()}
+        for number, machine in enumerate(machines, 1):
+            try:
+                paths = self._wheels_for(machine, versions)
+            except WheelResolutionError as error:
+                if not partial or (number == len(machines) and not found):
+                    advice = "Check names and index. Nothing is built on a node: give missing wheels by --find-links"
+                    more = "; --partial leaves such nodes out" if len(machines) > 1 and not partial else ""
+                    raise _stop(f"{error.message}\n{advice}{more}.") from None
+                note(f"left out: {error.message}")
+                continue
+            for path in paths:
+                found.setdefault(path, []).append(machine.name)
+        for path in found if self._lock else ():
+            self._check_lock(path)
+        return found
+
+    def _requirement(self, source: str) -> Requirement:
+        path = Path(source)
+        if not _is_path(source):
+            try:
+                requirement = Requirement(source)
+            except InvalidRequirement:
+                raise exits.Stop(
+                    strip_control_chars(f"{source!r} is neither NAME, NAME==VERSION nor a path"), exits.USAGE
+                ) from None
+            if requirement.extras or requirement.marker or requirement.url:
+                raise exits.Stop(
+                    "a package is added without extras or markers: NAME or NAME==VERSION", exits.USAGE
+                )
+            return requirement
+        if "://" in source:
+            raise exits.Stop("fetch the wheel and name its file; or give NAME and --index-url", exits.USAGE)
+        if not path.exists():
+            raise exits.Stop(f"there is no file or folder {source}", exits.USAGE)
+        if (path / "pyproject.toml").exists():
+            note(f"building {source}")
+            path = self._index.build(path)
+        paths = _wheels_in(path) if path.is_dir() else [path]
+        if not paths:
+            raise exits.Stop(f"{source} has neither wheels nor a pyproject.toml", exits.USAGE)
+        self._folders += [path] if path.is_dir() else []
+        own = find_package_wheel(self._add_local(paths), None)
+        return Requirement(f"{own.name}=={own.version}")
+
+    def _add_local(self, paths: Sequence[Path]) -> list[InspectedWheel]:
+        """Of two with one name the first."""
+        files = {each.file for each in self._local}
+        read = {
+            path.resolve(): read_wheel(path, sha256="", payload="")
+            for path in paths
+            if path.name not in files
+        }
+        self._local |= {each.wheel: path for path, each in read.items()}
+        return list(read.values())
+
+    def _pin_version(self, version: str) -> None:
+        """All machines get this version of the package."""
+        self._requested = Requirement(f"{self.name}=={version}")
+        self._local = {
+            each: path
+            for each, path in self._local.items()
+            if each.name != self.name or each.version == version
+        }
+
+    def _wheels_for(self, machine: MachineKind, versions: dict[str, list[str]]) -> list[Path]:
+        """With the same versions of libraries as other machines have, where there are such builds."""
+        try:
+            return [self._local[each] for each in select_wheels(self.name, list(self._local), machine)]
+        except NoCompatibleBuild as error:
+            own = [each for each in self._local if each.name == self.name]
+            if own and not any(machine.supports(each.file) for each in own):
+                raise WheelResolutionError(error.message) from None
+        note(f"resolving {self._requested} for {machine.name}")
+        locked = self._resolve(machine, [f"{each.name}=={each.version}" for each in self._locked])
+        version = next(each.version for each in locked if each.name == self.name)
+        self._pin_version(version)
+        pins = [f"{each.name}=={each.version}" for each in locked]
+        if not self._lock and not set(pins) <= set(versions.setdefault(version, pins)):
+            locked = self._resolve(machine, versions[version])
+        for each in locked:
+            if not each.url.startswith("file:"):
+                self._check_origin(each.name)
+        local = {each.file: path for each, path in self._local.items()}
+        return [local.get(each.file) or self._index.fetch(each) for each in locked]
+
+    def _resolve(self, machine: MachineKind, preferred: Sequence[str]) -> list[LockedWheel]:
+        local: dict[str, list[Wheel]] = {}
+        for each in sorted(self._local, key=lambda each: machine.rank_of(each.file)):
+            if machine.supports(each.file):
+                local.setdefault(each.name, []).append(each)
+        constraints = [
+            f"{name} @ {self._local[builds[0]].as_uri()}"
+            for name, builds in local.items()
+            if len({each.version for each in builds}) == 1
+        ]
+        return self._index.resolve(
+            str(self._requested), machine, constraints=constraints, preferred=preferred, folders=self._folders
+        )
+
+    def _check_origin(self, name: str) -> None:
+        if name.startswith(_FIRST_PARTY_PREFIX) and not self._index.url:
+            raise _stop(
+                f"{name} is not taken from a public index, where anybody may have published it. Say where it is, "
+                "by --find-links DIR or --index-url URL; one that comes with this program is also added by its name"
+            )
+
+    def _check_lock(self, path: Path) -> None:
+        hashes = [each.sha256 for each in self._locked if each.file == path.name]
+        if not hashes:
+            raise _stop(
+                f"{path.name} is needed, and {self._lock} does not have it: add without --lock, or renew that"
+            )
+        if (found := sha256_of(path)) not in hashes:
+            text = f"{path.name} has the sha256 {found}, and {self._lock} says {hashes[0]}"
+            raise _stop(f"{text}: nothing was added; fetch the wheel that was locked")
+
+
+def _wheels_in(folder: Path) -> list[Path]:
+    """Without the `._NAME` that macOS puts beside each file of an archive or a stick."""
+    return sorted(folder.glob("[!.]*.whl"))
+
+
+def _is_path(source: str) -> bool:
+    return "/" in source or source.endswith(".whl") or Path(source).is_dir()
+
+
+def _read_lock_file(lock: Path) -> list[LockedWheel]:
+    try:
+        return read_lock(read_text(str(lock)), lock.parent)
+    except ValueError as error:
+        raise exits.Stop(strip_control_chars(f"{lock} is no pylock.toml: {error}"), exits.USAGE) from None
+
+
+def _stop(text: str) -> exits.Stop:
+    return exits.Stop(strip_control_chars(text), exits.NOT_OK)

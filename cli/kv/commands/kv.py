@@ -1,0 +1,130 @@
+"""Small values under names, for flags and cursors: get, set, list, delete."""
+
+from __future__ import annotations
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.files import json_or_text
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.common.read_options import why_option
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import json_text, note, print_json, print_table
+from thaiyyal.api.kv import Value
+
+SECTION = "Run workflows"
+ORDER = 50
+
+command = CommandGroup()
+
+_stale_option = click.option(
+    "--stale", is_flag=True, help="As this node has it, also without a leader; it may be old."
+)
+
+
+@command.command("get")
+@click.argument("key")
+@_stale_option
+@why_option
+@node_option
+@json_option
+def get_command(key: str, stale: bool, addresses: list[str], as_json: bool) -> None:
+    """Print the value under KEY as JSON; with --json its revision too."""
+    found = call_node(addresses, lambda client: client.values.get(key, stale=stale))
+    print_json(_object(found) if as_json else found.value)
+
+
+@command.command("set")
+@click.argument("key")
+@click.argument("value")
+@click.option(
+    "--if-revision", type=int, help="Only in place of the value of this revision; 0: only a new one."
+)
+@click.option(
+    "--class",
+    "classes",
+    multiple=True,
+    metavar="CLASS",
+    help="Mask it for who may not read this class; `none` takes a class away.",
+)
+@click.option(
+    "--subject",
+    "subjects",
+    multiple=True,
+    metavar="NAME",
+    help="Whom it is about, for `data find` and `data erase`; '' for nobody.",
+)
+@change_request_options
+@node_option
+@json_option
+def set_command(
+    key: str,
+    value: str,
+    if_revision: int | None,
+    classes: tuple[str, ...],
+    subjects: tuple[str, ...],
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Keep VALUE under KEY. What is no JSON is a text."""
+    about = list(filter(None, subjects)) if subjects else None
+    stored = call_node(
+        addresses,
+        lambda client: client.values.put(
+            key, json_or_text(value), if_revision=if_revision, classes=classes or None, subject=about
+        ),
+    )
+    if as_json:
+        print_json(_object(stored))
+    else:
+        note(f"{key} has revision {stored.revision}")
+
+
+@command.command("list")
+@click.argument("prefix", default="")
+@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
+@click.option("--cursor", help="Where the page before ended.")
+@_stale_option
+@why_option
+@node_option
+@json_option
+def list_command(
+    prefix: str, limit: int, cursor: str | None, stale: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Values whose key begins with PREFIX, in the order of their keys."""
+    values, next_cursor = call_node(
+        addresses, lambda client: client.values.list(prefix=prefix, limit=limit, cursor=cursor, stale=stale)
+    )
+    if as_json:
+        print_json({"items": list(map(_object, values)), "cursor": next_cursor})
+        return
+    if not values:
+        note(
+            "no values"
+            + (" match" if prefix or cursor else " yet; keep one with: thaiyyal-node kv set KEY VALUE")
+        )
+        return
+    rows = [(value.key, value.revision, value.changed_at, json_text(value.value)) for value in values]
+    print_table(("KEY", "REVISION", "CHANGED", "VALUE"), rows)
+    if next_cursor is not None:
+        note(f"more: {repeat_command_with('--cursor', next_cursor)}")
+
+
+@command.command("delete")
+@click.argument("key")
+@click.option("--if-revision", type=click.IntRange(1), help="Only the value of this revision.")
+@change_request_options
+@node_option
+def delete_command(key: str, if_revision: int | None, addresses: list[str]) -> None:
+    """Forget the value under KEY."""
+    call_node(addresses, lambda client: client.values.delete(key, if_revision=if_revision))
+
+
+def _object(value: Value) -> dict[str, object]:
+    return {
+        "key": value.key,
+        "value": value.value,
+        "revision": value.revision,
+        "changed_at": value.changed_at,
+    } | ({"class": list(value.classes)} if value.classes else {})

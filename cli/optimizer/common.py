@@ -1,0 +1,115 @@
+"""What the commands of `optimize` share: how they are called, and how they ask."""
+
+from __future__ import annotations
+
+import difflib
+import re
+import shlex
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, TypeVar
+
+import click
+
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option, parse_workflow_ref
+from cli.ui.output import one_line
+from thaiyyal.client import ApiError, Client
+
+T = TypeVar("T")
+
+_LIST: Final = "list"
+_OPTION_NAMES: Final = {"every_s": "--every", "by_key": "--by", "last_s": "--last", "numbers": "NUMBER"}
+"""Fields of a body that are not called as their option is."""
+_RANGE_MESSAGES: Final = {
+    r"expected `\w+` <= (\S+?)(\.0)?$": r"at most \1",
+    r"expected `\w+` >= (\S+?)(\.0)?$": r"at least \1",
+    r"expected `array` of length <= (\d+)": r"at most \1 of them",
+    r"expected `str` of length <= (\d+)": r"at most \1 characters",
+}
+
+
+class _OptimizeGroup(CommandGroup):
+    """Where no command is named it is `list`. Options may stand before the command, too."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """As click, with the command first."""
+        positions = [
+            at
+            for at, word in enumerate(args)
+            if not word.startswith("-") and args[max(at - 1, 0)] not in ("-n", "--node")
+        ]
+        if not positions or ctx.resilient_parsing:
+            return super().parse_args(ctx, args)
+        first = args[positions[0]]
+        if first not in self.commands or "--" in args[: positions[0]]:
+            if len(positions) > 1:
+                raise click.UsageError(self._usage_hint([args[at] for at in positions]), ctx)
+            return super().parse_args(ctx, [_LIST, *args])
+        if len(positions) == 1 and not {*args} & {*ctx.help_option_names}:
+            raise click.UsageError(
+                f"`{first}` needs a workflow. For one that is called so: optimize {_LIST} {first}",
+                click.Context(self.commands[first], ctx, first),
+            )
+        return super().parse_args(ctx, [first, *args[: positions[0]], *args[positions[0] + 1 :]])
+
+    def _usage_hint(self, words: list[str]) -> str:
+        first, second, *rest = words
+        if second in self.commands:
+            return f"the command comes first: optimize {shlex.join([second, first, *rest])}"
+        if matches := difflib.get_close_matches(first, self.commands, n=1):
+            return f"No such command {first!r}. Did you mean {matches[0]!r}?"
+        if second.isdigit():
+            return f"to look at a suggestion: optimize show {shlex.join([first, second])}"
+        return f"No such command {first!r}; without one it takes a single workflow."
+
+
+@click.group(cls=_OptimizeGroup, subcommand_metavar="WORKFLOW | COMMAND [ARGS]...")
+@node_option
+@json_option
+def group(addresses: list[str], as_json: bool) -> None:
+    """Its options are those of each command, which gets them."""
+
+
+def _parse_workflow_id(context: click.Context, parameter: click.Parameter, name: str) -> str:
+    if name in ("", ".", "..") or "/" in name:
+        raise click.BadParameter(
+            "it is the id of a registered workflow, as `thaiyyal-node workflows list` has them"
+        )
+    id, _ = parse_workflow_ref(name)
+    if "@" in name:
+        raise click.BadParameter(f"it is about the version that is live: write {id}")
+    return id
+
+
+workflow_argument: Final = click.argument("workflow", callback=_parse_workflow_id)
+NUMBER: Final = click.IntRange(1, 2**31 - 1)
+
+
+def call_optimizer(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    """As `ask`; a refusal names options, not the fields of a body."""
+    try:
+        return call_node(addresses, request)
+    except ApiError as error:
+        error.detail = one_line(error.detail)
+        if error.code == "invalid_value" and (field := re.match(r"(\w+)(\[\d+\])?:", error.detail)):
+            error.detail = _OPTION_NAMES.get(field[1], f"--{field[1]}") + error.detail[field.end() - 1 :]
+            for bound, words in _RANGE_MESSAGES.items():
+                error.detail = re.sub(bound, words, error.detail)
+            error.problems, error.what_to_do = [], ""
+        elif error.code == "not_found":
+            is_about_suggestion = "suggestion" in error.detail
+            error.what_to_do = (
+                "" if is_about_suggestion else "`thaiyyal-node workflows list` has those that are registered."
+            )
+        elif error.code == "workflow_invalid":
+            error.what_to_do = "`thaiyyal-node validate FILE` names the lines."
+        elif error.code in ("conflict", "too_large"):
+            error.what_to_do = ""  # the detail says it
+        raise
+
+
+def command_line(command: str, workflow: str, *more: object) -> str:
+    """A command to be pasted."""
+    is_short = command == _LIST and workflow not in group.commands
+    words = [*([] if is_short else [command]), *(["--"] if workflow.startswith("-") else []), workflow]
+    return " ".join(["thaiyyal-node optimize", shlex.join(words), *map(str, more)])

@@ -1,0 +1,181 @@
+"""`optimize try` and `optimize auto`."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+from typing import Any, Final
+
+import click
+
+from cli.analytics.formatting import minute_text, print_line, seconds_text
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.options import json_option, node_option
+from cli.optimizer import output
+from cli.optimizer.common import NUMBER, call_optimizer, command_line, workflow_argument
+from cli.ui.output import note, one_line, print_json
+from cli.workflows.releases import by_option, every_option, min_option, read_shares, reason_option
+from thaiyyal.api.analytics.queries import JsonObject
+from thaiyyal.client import Client
+
+_POLL_INTERVAL_S: Final = 1.0
+
+
+@click.command("try")
+@workflow_argument
+@click.argument("numbers", metavar="NUMBER...", type=NUMBER, nargs=-1, required=True)
+@click.option(
+    "--steps",
+    metavar="SHARES",
+    default="5%,25%,100%",
+    show_default=True,
+    callback=read_shares,
+    help="Shares of the starts.",
+)
+@every_option
+@min_option
+@by_option
+@click.option("--dry-run", is_flag=True, help="Only say how long it would take.")
+@click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless all were kept.")
+@reason_option
+@change_request_options
+@node_option
+@json_option
+def try_command(
+    workflow: str,
+    numbers: tuple[int, ...],
+    dry_run: bool,
+    follow: bool,
+    reason: str,
+    addresses: list[str],
+    as_json: bool,
+    **terms: Any,
+) -> None:
+    """Release suggestions in steps; what does not keep its promise is turned back.
+
+    It says first how long that will take. Both versions are compared over the same hours; after 14 days without a
+    verdict it gives up. Two that touch the same step are tried one after the other.
+    """
+    if dry_run and follow:
+        raise click.UsageError("a dry run begins nothing that could be followed")
+    plan = call_optimizer(addresses, lambda client: client.optimizing.plan(workflow, numbers, **terms))
+    if dry_run and as_json:
+        print_json(plan)
+        return
+    for line in _plan_lines(plan):
+        if as_json:
+            note(one_line(line))
+        else:
+            output.print_labeled("warning: " * line.startswith("warning: "), line.removeprefix("warning: "))
+    if dry_run:
+        return
+    started = call_optimizer(
+        addresses, lambda client: client.optimizing.try_out(workflow, numbers, reason=reason, **terms)
+    )
+    if follow:
+        _print_end(
+            call_optimizer(addresses, lambda client: _follow(client, workflow, numbers)),
+            numbers,
+            as_json=as_json,
+        )
+    elif as_json:
+        print_json(started)
+    else:
+        if started["trying"] is not None:
+            print_line("")
+            output.print_experiment(started["trying"])
+        note(f"look at it: {command_line('list', workflow)}")
+        note(f"stop it:    thaiyyal-node workflows rollback {shlex.quote(workflow)}")
+
+
+def _plan_lines(plan: JsonObject) -> list[str]:
+    rounds = ", then ".join(
+        [output.numbers_text(each) + " together" * (len(each) > 1) for each in plan["rounds"]]
+    )
+    steps = ", ".join([f"{step:g}" for step in plan["steps"]])
+    return [
+        f"to be tried: {rounds}",
+        f"on {steps} % of the starts of {plan['id']}, each step for {seconds_text(plan['every_s'])} or more",
+        plan["text"],
+        *(f"warning: {each}" for each in plan["warnings"]),
+    ]
+
+
+async def _follow(client: Client, workflow: str, numbers: tuple[int, ...]) -> JsonObject:
+    """Until none of them is tried, or waits for it."""
+    last_stage, last_wait = None, ""
+    while True:
+        found = await client.optimizing.suggestions(workflow)
+        experiment = found["trying"]
+        if experiment is None or {*numbers}.isdisjoint([*experiment["numbers"], *experiment["waiting"]]):
+            return found
+        if experiment["to_version"] and last_stage != (
+            last_stage := (experiment["to_version"], experiment["share"])
+        ):
+            move = f"{experiment['from_version']} → {experiment['to_version']} for {experiment['share']:g} %"
+            note(f"trying {output.numbers_text(experiment['numbers'])}  {move}")
+        if last_wait != (last_wait := re.sub(r"[0-9]+", "", experiment["waits_for"].partition(":")[0])):
+            note(one_line(f"  waits for {experiment['waits_for']}"))
+        await asyncio.sleep(_POLL_INTERVAL_S)
+
+
+def _print_end(found: JsonObject, numbers: tuple[int, ...], *, as_json: bool) -> None:
+    outcomes = {each["number"]: each for each in reversed(found["outcomes"]) if each["number"] in numbers}
+    if as_json:
+        print_json(found)
+    else:
+        print_line("")
+        for number in sorted(outcomes):
+            output.print_outcome(outcomes[number])
+        print_line(f"{found['id']}@live: version {found['version']}")
+    if not_adopted := sorted(
+        {number for number in numbers if outcomes.get(number, {}).get("outcome") != "kept"}
+    ):
+        raise exits.Stop(
+            f"{output.numbers_text(not_adopted)} {'was' if len(not_adopted) == 1 else 'were'} not kept",
+            exits.NOT_OK,
+        )
+
+
+@click.command("auto")
+@workflow_argument
+@click.argument("switch", metavar="[on|off]", type=click.Choice(["on", "off"]), required=False)
+@change_request_options
+@node_option
+@json_option
+def auto_command(workflow: str, switch: str | None, addresses: list[str], as_json: bool) -> None:
+    """Have what cannot change a result tried by itself; without on or off, say how it is.
+
+    That is retries, timeouts, hedging, sizes, placement and concurrency, but for steps whose failure is caught and
+    whatever could touch a write. It acts with your rights, and is refused for a workflow that is applied from a folder.
+    """
+    found = call_optimizer(
+        addresses,
+        lambda client: (
+            client.optimizing.suggestions(workflow)
+            if switch is None
+            else client.optimizing.set_auto(workflow, switch == "on")
+        ),
+    )
+    if as_json:
+        print_json(found)
+        return
+    auto = found["auto"]
+    output.print_labeled("", f"{workflow}: {output.auto_text(auto)}")
+    if auto["until"]:
+        output.print_labeled("  ", f"until {minute_text(auto['until'])} UTC, when that login counts no more")
+    if not auto["on"] and auto["refused"] and auto["refused"] != auto["ended"]:
+        output.print_labeled("  ", f"it cannot be switched on: {auto['refused']}")
+    for each in found["suggestions"] if auto["on"] else ():
+        label, why = f"  {each['number']}  ", each["needs_person"]
+        output.print_labeled(label, each["title"])
+        output.print_labeled(" " * len(label), f"needs a person: {why}" if why else "auto takes it")
+    if switch == "off" and found["trying"] is not None:
+        note(
+            f"what is being tried goes on; stop it with: thaiyyal-node workflows rollback {shlex.quote(workflow)}"
+        )
+
+
+COMMANDS: Final = (try_command, auto_command)

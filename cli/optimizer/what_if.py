@@ -1,0 +1,157 @@
+"""`optimize what-if`."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+import click
+
+from cli.analytics.common import print_freshness
+from cli.analytics.formatting import (
+    count_text,
+    number_text,
+    period_text,
+    print_columns,
+    print_line,
+    seconds_text,
+    share_text,
+)
+from cli.common.files import print_source_warnings, read_workflow_file
+from cli.common.options import DurationParam, complete_file_path, json_option, node_option
+from cli.optimizer.common import NUMBER, call_optimizer, workflow_argument
+from cli.optimizer.output import print_labeled
+from cli.ui.output import print_json
+from cli.workflows.definition_files import check_workflow
+from thaiyyal.api.analytics.queries import JsonObject
+
+_MEASURES: Final = (
+    ("median", "p50_s", seconds_text),
+    ("p95", "p95_s", seconds_text),
+    ("p99", "p99_s", seconds_text),
+    ("mean", "mean_s", seconds_text),
+    ("failed", "failed", share_text),
+    ("attempts", "attempts", number_text),
+)
+
+
+def _parse_rate(context: click.Context, parameter: click.Parameter, text: str | None) -> float | None:
+    if text is None:
+        return None
+    found = re.fullmatch(r"[x×]?([0-9]{0,9}\.?[0-9]{1,9})[x×]?", text.strip().lower())
+    if found is None:
+        raise click.BadParameter(f"{text!r}: give how many times the recorded starts, as in x2 or x0.5")
+    return float(found[1])
+
+
+@click.command("what-if")
+@workflow_argument
+@click.argument("suggestion", metavar="[NUMBER]", type=NUMBER, required=False)
+@click.option("--workers", type=click.IntRange(1), metavar="N", help="So many nodes like the present ones.")
+@click.option("--slots", type=click.IntRange(1), metavar="N", help="So many slots on each.")
+@click.option("--rate", metavar="x2", callback=_parse_rate, help="So many times the starts.")
+@click.option(
+    "--patch",
+    "file",
+    metavar="FILE",
+    shell_complete=complete_file_path,
+    help="This whole definition instead.",
+)
+@click.option(
+    "--last",
+    "last_s",
+    type=DurationParam(14),
+    default="7d",
+    show_default=True,
+    help="What ended within so long.",
+)
+@node_option
+@json_option
+def what_if_command(
+    workflow: str, file: str | None, addresses: list[str], as_json: bool, **change: Any
+) -> None:
+    """Run the last executions again on paper, with other workers, another load or another definition.
+
+    NUMBER is that of a suggestion. No step is run. It first replays what really happened: if that misses the recorded
+    p95 by more than 15 %, or the load is beyond what was ever seen, it says so and promises nothing.
+    """
+    if file is not None and change["suggestion"] is not None:
+        raise click.UsageError("give a suggestion's number or --patch, not both")
+    definition = None if file is None else _definition(file)
+    found = call_optimizer(
+        addresses, lambda client: client.optimizing.what_if(workflow, workflow=definition, **change)
+    )
+    if as_json:
+        print_json(found)
+    else:
+        _print(found, _change_text(file, **change))
+    print_freshness(found["complete_until"], found["gaps"], as_json=as_json)
+
+
+def _definition(file: str) -> str:
+    source = read_workflow_file(file)
+    check_workflow(file, source)
+    print_source_warnings(file, source)
+    return source.json
+
+
+def _change_text(
+    file: str | None,
+    *,
+    suggestion: int | None,
+    workers: int | None,
+    slots: int | None,
+    rate: float | None,
+    **_: Any,
+) -> str:
+    parts = [
+        workers and count_text(workers, "worker"),
+        slots and f"{count_text(slots, 'slot')} on each worker",
+        rate and f"{rate:g} times the starts",
+        suggestion and f"suggestion {suggestion}",
+        file and f"the definition in {'standard input' if file == '-' else file}",
+    ]
+    summary = ", ".join([str(each) for each in parts if each])
+    return summary or "nothing is changed; name --workers, --slots, --rate, --patch or a suggestion"
+
+
+def _print(found: JsonObject, change: str) -> None:
+    if found["recorded"] is not None:
+        of_all = f" of {found['executions_all']:,}" if found["executions_all"] > found["executions"] else ""
+        which = f"{count_text(found['executions'], 'execution')}{of_all} {period_text(found['since'], found['until'])}"
+        print_labeled("", f"{found['id']}@{found['version']}: {which}", "bold")
+        if found["workers"]:
+            print_line(
+                f"they ran on {count_text(found['workers'], 'worker')} with {count_text(found['slots'], 'slot')} in all"
+            )
+        print_labeled("what if: ", change)
+        print_line("")
+        _print_statistics(found)
+        print_line("")
+    print_labeled("", found["text"], "bold")
+    for label, sentences in (
+        ("never ran", [", ".join(found["never_ran"])]),
+        ("assumes", found["assumes"]),
+    ):
+        for at, sentence in enumerate(sentences):
+            print_labeled(f"{'' if at else label:<11}", sentence)
+
+
+def _print_statistics(found: JsonObject) -> None:
+    prediction = found["prediction"] or {}
+    sides = {
+        "RECORDED": found["recorded"],
+        "ON PAPER": found["replayed"],
+        "WHAT IF": prediction.get("figures"),
+    }
+    sides = {heading: side for heading, side in sides.items() if side is not None}
+    rows = []
+    for name, key, text in _MEASURES:
+        rows.append([name, *(text(side[key]) for side in sides.values())])
+        if prediction:
+            span = prediction.get(key)
+            rows[-1].append(f"{text(span['low'])} to {text(span['high'])}" if span else "")
+    print_columns(["", *sides, *["IN 90 OF 100 CASES"] * bool(prediction)], rows, left=(0, 4))
+
+
+COMMANDS: Final = (what_if_command,)

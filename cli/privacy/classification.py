@@ -1,0 +1,173 @@
+"""`data mark` and `data reseal`: marks that are kept beside a workflow, and executions from before the marks."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.privacy.erasure import run_scrub, scrub_text
+from cli.ui.output import note, one_line, out_console, print_json, print_table, report_result
+from thaiyyal.api.privacy.classification import Classification, ReencryptionResult
+
+
+def _classes(
+    context: click.Context, parameter: click.Parameter, values: Sequence[str]
+) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    for value in values:
+        name, _, classes = value.rpartition("=")
+        if not name or not classes:
+            raise click.BadParameter(
+                f"{value!r} is not {parameter.metavar}, as in email=personal", context, parameter
+            )
+        found.setdefault(name, []).extend(each.strip() for each in classes.split(","))
+    return found
+
+
+@click.command("mark")
+@click.argument("workflow")
+@click.option(
+    "--subject",
+    "subjects",
+    metavar="EXPRESSION",
+    multiple=True,
+    help="Whom an execution is about: context.email. May be repeated.",
+)
+@click.option(
+    "--class",
+    "inputs",
+    metavar="INPUT=CLASS",
+    multiple=True,
+    callback=_classes,
+    help="The class of an input; * stands for all. May be repeated.",
+)
+@click.option(
+    "--step",
+    "steps",
+    metavar="STEP=CLASS",
+    multiple=True,
+    callback=_classes,
+    help="The class of what a step brings in. May be repeated.",
+)
+@click.option("--remove", is_flag=True, help="Keep no marks for it; what is sealed stays so.")
+@change_request_options
+@node_option
+@json_option
+def mark_command(
+    workflow: str,
+    subjects: tuple[str, ...],
+    inputs: dict[str, list[str]],
+    steps: dict[str, list[str]],
+    remove: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Mark a workflow's data without changing its file.
+
+    The marks take the place of those kept before. Without options they are shown.
+    """
+    is_given = bool(subjects or inputs or steps)
+    if remove and is_given:
+        raise click.UsageError(
+            "--remove takes all kept marks away; to keep some, give these without --remove"
+        )
+    if remove:
+        call_node(addresses, lambda client: client.marks.remove(workflow))
+        text = f"no marks are kept for {workflow} any more; what is sealed stays so"
+        report_result(text, {"workflow": workflow, "removed": True}, as_json=as_json)
+        return
+    if is_given:
+        classification = call_node(
+            addresses,
+            lambda client: client.marks.put(workflow, subjects=subjects, inputs=inputs, steps=steps),
+        )
+    else:
+        classification = call_node(addresses, lambda client: client.marks.get(workflow))
+    if as_json:
+        print_json(asdict(classification))
+        return
+    _print_classification(classification)
+    if is_given:
+        note(
+            f"they count for new executions; seal older ones: thaiyyal-node data reseal {shlex.quote(workflow)}"
+        )
+
+
+def _print_classification(classification: Classification) -> None:
+    rows = [("subject", text, "") for text in classification.subjects]
+    rows += [("input", name, ", ".join(classes)) for name, classes in classification.inputs.items()]
+    rows += [("step", name, ", ".join(classes)) for name, classes in classification.steps.items()]
+    print_table(("MARK", "OF", "CLASSES"), rows)
+    for text in classification.warnings:
+        note(f"warning: {one_line(text)}")
+
+
+@click.command("reseal")
+@click.argument("workflow")
+@click.option("--dry-run", is_flag=True, help="Only say what would be sealed.")
+@change_request_options
+@node_option
+@json_option
+def reseal_command(workflow: str, dry_run: bool, addresses: list[str], as_json: bool) -> None:
+    """Seal the ended executions of a workflow that lack today's marks, and scrub the disks.
+
+    Their log lines are deleted, and classes that have had their time are erased. It may be interrupted and repeated.
+    Exit status 1 when one cannot be sealed, 7 when some have not ended or a voter is away.
+    """
+
+    def on_page(so_far: ReencryptionResult) -> None:
+        note(f"{_executions(so_far.sealed + so_far.unchanged)} so far")
+
+    done = call_node(
+        addresses, lambda client: client.marks.reseal(workflow, dry_run=dry_run, on_page=on_page)
+    )
+    for line in [] if as_json else _reencryption_lines(done, "to seal" if dry_run else "sealed"):
+        out_console().print(one_line(line))
+    scrub = (
+        None if dry_run else call_node(addresses, run_scrub)
+    )  # also after a run that was interrupted before it
+    if as_json:
+        print_json({**asdict(done), "scrub": scrub and asdict(scrub)})
+    elif scrub is None:
+        note("nothing was changed; sealing deletes the log lines of these executions")
+    else:
+        note(scrub_text(scrub))
+        note("backups made before still have the old values: make a new one, and delete those when you can")
+    if done.failed:
+        sys.exit(exits.NOT_OK)
+    if scrub is not None and (done.later or scrub.waits_for):
+        sys.exit(exits.WAITS)
+
+
+def _reencryption_lines(done: ReencryptionResult, verb: str) -> Iterator[str]:
+    yield f"{_executions(done.sealed)} {verb}" + f", {done.unchanged:,} had these marks already" * bool(
+        done.unchanged
+    )
+    if done.past_time:
+        yield f"{done.past_time:,} past the time of a class: once sealed, its values get erased"
+    if done.without_subject:
+        ids = _abbreviate_ids(done.without_subject_ids, done.without_subject)
+        yield f"{done.without_subject:,} with a subject that cannot be computed, so not found by it: {ids}"
+    if done.later:
+        yield f"{done.later:,} not ended yet, left for a later run: {_abbreviate_ids(done.later_ids, done.later)}"
+    if done.payloads_staying:
+        yield f"big values that stay as they were, for other executions or as uploads: {done.payloads_staying:,}"
+    if done.failed:
+        yield f"{done.failed:,} cannot be sealed:"
+        yield from (f"- {id}: {why}" for id, why in done.failures.items())
+
+
+def _executions(count: int) -> str:
+    return f"{count:,} execution{'s' * (count != 1)}"
+
+
+def _abbreviate_ids(ids: Sequence[str], count: int) -> str:
+    return ", ".join(ids[:5]) + (f" and {count - 5:,} more" if count > 5 else "")

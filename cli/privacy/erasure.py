@@ -1,0 +1,312 @@
+"""`data erase`, `data erasures` and `data scrub`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Awaitable, Callable
+from dataclasses import asdict
+from pathlib import Path
+from typing import Final, TypeVar
+
+import click
+
+from cli.audit.ca_certificates import ca_option, read_authorities
+from cli.common import exits
+from cli.common.approval_options import (
+    change_request_options,
+    change_request_options_with,
+    current_approval_settings,
+)
+from cli.common.files import read_text
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, confirm, json_option, node_option, yes_option
+from cli.privacy.retention import class_command, format_counts, hold_command
+from cli.ui import wait_notices
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from thaiyyal.api.privacy.erasure import Erasure, ErasureCounts, ErasurePreview, Scrub
+from thaiyyal.client import Client
+
+T = TypeVar("T", Erasure, Scrub)
+
+_MANUAL_WAIT_KINDS: Final = frozenset({"holds", "shared", "disk", "away"})
+"""Waits that end only when somebody acts."""
+
+
+@click.command("erase")
+@click.argument("subject")
+@click.option("--why", metavar="REASON", help="It is kept: a date or a case number, not the person's name.")
+@click.option(
+    "--now", is_flag=True, help="Terminate live executions, scrub the disks at once, and wait for that."
+)
+@click.option("--shared", is_flag=True, help="Also erase what is about other people too.")
+@click.option("--dry-run", is_flag=True, help="Only say what would go.")
+@yes_option
+@change_request_options_with("Wait until it is done, also where others have to agree.")
+@node_option
+@json_option
+def erase_command(
+    subject: str,
+    why: str | None,
+    now: bool,
+    shared: bool,
+    dry_run: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Erase all marked data of a person, for good.
+
+    What has ended and is not held opens for nobody within seconds, and is off the voters' disks within a day. On a
+    terminal it says first what will go, and asks. With --now the exit status is 7 when it has to wait for somebody.
+    """
+    if dry_run:
+        preview = call_node(addresses, lambda client: client.erasure.preview(subject))
+        if as_json:
+            print_json(asdict(preview))
+        else:
+            _print_lines([*_preview_lines(preview), f"those who agree to it see {preview.fingerprint}"])
+        return
+    if why is None:
+        raise click.UsageError(
+            'say what it goes back to, such as --why "request of 3 March"; or use --dry-run'
+        )
+    if os.isatty(0) and not yes:
+        preview = call_node(addresses, lambda client: client.erasure.preview(subject))
+        _print_lines(_preview_lines(preview), err=True)
+        if shared or not preview.shared:
+            confirm("Erase this for good?", yes)
+    to_the_end = current_approval_settings().wait
+
+    def should_stop(erasure: Erasure) -> bool:
+        if erasure.ended_at or to_the_end:
+            return bool(erasure.ended_at)
+        return _needs_manual_action(erasure) if now else erasure.status != "erasing"
+
+    async def erase(client: Client) -> Erasure:
+        requested = await client.erasure.erase(subject, why=why, now=now, shared=shared)
+        return await _poll_until(requested.id, lambda: client.erasure.get(requested.id), should_stop)
+
+    erasure = call_node(addresses, erase)
+    _show(erasure, as_json=as_json)
+    if erasure.status == "withdrawn":
+        sys.exit(exits.NOT_OK)
+    if now and erasure.status != "done":
+        sys.exit(exits.WAITS)
+
+
+erasures_command: Final = CommandGroup(
+    "erasures", help="Erasures and their receipts: list, show, withdraw, receipt, verify."
+)
+
+
+@erasures_command.command("list")
+@click.option("--open", "only_open", is_flag=True, help="Only those that have not ended.")
+@click.option("--limit", type=click.IntRange(1, 500), default=50, show_default=True)
+@click.option("--cursor", help="Where the page before ended.")
+@node_option
+@json_option
+def list_command(
+    only_open: bool, limit: int, cursor: str | None, addresses: list[str], as_json: bool
+) -> None:
+    """The newest first, each with what it waits for."""
+    found, next_cursor = call_node(
+        addresses, lambda client: client.erasure.list(only_open=only_open, limit=limit, cursor=cursor)
+    )
+    if as_json:
+        print_json({"items": list(map(asdict, found)), "cursor": next_cursor})
+        return
+    if not found:
+        note("no open erasures" if only_open else "no erasures")
+        return
+    rows = [
+        (
+            each.id,
+            _status(each),
+            age_text(each.asked_at),
+            one_line(each.why),
+            "; ".join(_waits(each)) or f"erased: {_counts(each.erased)}",
+        )
+        for each in found
+    ]
+    print_table(("ID", "STATUS", "ASKED", "ABOUT", "DETAIL"), rows)
+    if next_cursor is not None:
+        note(f"more: {repeat_command_with('--cursor', next_cursor)}")
+
+
+@erasures_command.command("show")
+@click.argument("erasure_id", metavar="ID")
+@node_option
+@json_option
+def show_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
+    """What one has erased, and what it waits for."""
+    _show(call_node(addresses, lambda client: client.erasure.get(erasure_id)), as_json=as_json)
+
+
+@erasures_command.command("withdraw")
+@click.argument("erasure_id", metavar="ID")
+@change_request_options
+@node_option
+@json_option
+def withdraw_command(erasure_id: str, addresses: list[str], as_json: bool) -> None:
+    """Take back one that has erased nothing yet."""
+    erasure = call_node(addresses, lambda client: client.erasure.withdraw(erasure_id))
+    report_result(f"{erasure.id} is withdrawn", asdict(erasure), as_json=as_json)
+
+
+@erasures_command.command("receipt")
+@click.argument("erasure_id", metavar="ID")
+@node_option
+def receipt_command(erasure_id: str, addresses: list[str]) -> None:
+    """Print the signed receipt of one that is done, as JSON."""
+    erasure = call_node(addresses, lambda client: client.erasure.get(erasure_id))
+    if erasure.receipt is None:
+        text = "; it ".join([f"{erasure.id} has no receipt: it is {erasure.status}", *_waits(erasure)])
+        raise exits.Stop(text, exits.NOT_OK)
+    print_json(erasure.receipt)
+
+
+@erasures_command.command("verify")
+@click.argument("file", metavar="FILE")
+@ca_option
+def verify_command(file: str, authorities: tuple[Path, ...]) -> None:
+    """Check a receipt without a node: has this cluster signed it, as it is?
+
+    Exit status 1 when not.
+    """
+    from node.features.privacy.erasure.receipts import verify_receipt
+    from node.identity.chain_signatures import SignedHeadInvalid
+
+    try:
+        found = verify_receipt(read_text(file).encode(), read_authorities(authorities))
+    except SignedHeadInvalid as error:
+        raise exits.Stop(f"{file} is not sound: {one_line(str(error))}", exits.NOT_OK) from None
+    receipt, head = found.receipt, found.seal.head
+    _print_lines(
+        [
+            f"{file} is sound: {receipt['id']} of tenant {receipt['tenant']}, done at {receipt['done_at']}",
+            f"signed by node {head.node} of cluster {head.cluster}",
+        ]
+    )
+
+
+@click.command("scrub")
+@change_request_options
+@node_option
+@json_option
+def scrub_command(addresses: list[str], as_json: bool) -> None:
+    """Take what is erased, expired or sealed anew off the voters' disks, without waiting for the daily scrub.
+
+    Exit status 7 when a voter is away or its disk is too full: it scrubs as soon as it can.
+    """
+    last = call_node(addresses, run_scrub)
+    report_result(scrub_text(last), asdict(last), as_json=as_json)
+    if last.waits_for:
+        sys.exit(exits.WAITS)
+
+
+COMMANDS: Final = [class_command, hold_command, erase_command, erasures_command, scrub_command]
+
+
+async def run_scrub(client: Client) -> Scrub:
+    """Begin a scrub, and wait until it is done or needs somebody."""
+    await client.erasure.scrub()
+    return await _poll_until(
+        "it", client.erasure.last_scrub, lambda last: not last.waits_for or _needs_manual_action(last)
+    )
+
+
+def scrub_text(last: Scrub) -> str:
+    """How far it is."""
+    return "; ".join(_waits(last)) or "all voters have scrubbed their disks"
+
+
+async def _poll_until(name: str, fetch: Callable[[], Awaitable[T]], should_stop: Callable[[T], bool]) -> T:
+    waited_s, reported = 0.0, list[str]()
+    while not should_stop(found := await fetch()):
+        if waited_s > wait_notices.DELAY_S and _waits(found) != reported:
+            reported = _waits(found)
+            _print_lines([f"{name} {each}" for each in reported], err=True)
+        pause_s = min(0.1 + waited_s / 20, 10.0)
+        await asyncio.sleep(pause_s)
+        waited_s += pause_s
+    return found
+
+
+def _needs_manual_action(found: Erasure | Scrub) -> bool:
+    return bool(found.waits_for) and all(each.kind in _MANUAL_WAIT_KINDS for each in found.waits_for)
+
+
+def _show(erasure: Erasure, *, as_json: bool) -> None:
+    if as_json:
+        print_json(asdict(erasure))
+        return
+    lines = [
+        f"{erasure.id} is {_status(erasure)}: {erasure.why} ({erasure.by}, {age_text(erasure.asked_at)})"
+    ]
+    lines += _count_lines(
+        "erased" if erasure.erased_at or erasure.ended_at else "erased so far", erasure.erased
+    )
+    if erasure.terminated:
+        lines.append(f"terminated: {format_counts((erasure.terminated, 'execution'))}")
+    if erasure.receipt is not None and (removed := erasure.receipt["receipt"]["removed"]):
+        lines.append(f"removed before their scrub, so destroy their disks: {', '.join(removed)}")
+    _print_lines(lines + _waits(erasure))
+    if erasure.erased_at and not (erasure.erased.executions or erasure.erased.items or erasure.erased.values):
+        note(
+            "nothing is marked with this subject, or an earlier erasure took it; look for it with: "
+            "thaiyyal-node data find SUBJECT --search"
+        )
+    if erasure.receipt is not None:
+        note(f"its receipt: thaiyyal-node data erasures receipt {erasure.id}")
+
+
+def _preview_lines(preview: ErasurePreview) -> list[str]:
+    lines = _count_lines("to erase", preview.found)
+    if preview.live:
+        lines.append(
+            f"live: {format_counts((preview.live, 'execution'))}; waited for, or terminated by --now"
+        )
+    if preview.held:
+        lines.append(f"held: {preview.held:,} of them, by {', '.join(preview.holds)}")
+    if preview.shared:
+        lines.append(
+            f"about other people too, whose data there goes along (--shared): {preview.found.shared:,}"
+        )
+    for each in preview.shared:
+        lines.append(
+            f"- kept value {each['key']}"
+            if each["key"]
+            else f"- {each['execution']} {each['workflow_id'] or ''}"
+        )
+    return lines
+
+
+def _count_lines(verb: str, counts: ErasureCounts) -> list[str]:
+    lines = [f"{verb}: {_counts(counts)}" + (f" ({', '.join(counts.classes)})" if counts.classes else "")]
+    if counts.hosts:
+        lines.append(
+            f"sent to: {', '.join(counts.hosts)}{' and more' * counts.more_hosts}; they have to be told"
+        )
+    return lines
+
+
+def _counts(counts: ErasureCounts) -> str:
+    return format_counts(
+        (counts.executions, "execution"), (counts.items, "loop item"), (counts.values, "kept value")
+    )
+
+
+def _status(erasure: Erasure) -> str:
+    return f"{erasure.status}, overdue" if erasure.overdue else erasure.status
+
+
+def _waits(found: Erasure | Scrub) -> list[str]:
+    return [f"waits for {each.text}" for each in found.waits_for]
+
+
+def _print_lines(lines: list[str], *, err: bool = False) -> None:
+    for line in lines:
+        click.echo(one_line(line), err=err)

@@ -1,0 +1,182 @@
+"""`data class` and `data hold`: how long marked data is kept."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Final
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, DurationParam, confirm, json_option, node_option, yes_option
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import age_text, note, one_line, print_json, print_table, report_result
+from thaiyyal.api.privacy.erasure import DataClass, LegalHold
+
+_AS_HISTORY: Final = "history"
+
+class_command: Final = CommandGroup(
+    "class", help="Classes of data, and how long each is kept: list, put, delete."
+)
+hold_command: Final = CommandGroup(
+    "hold", help="Keep data from erasure, retention and purge: list, put, release."
+)
+
+
+@class_command.command("list")
+@node_option
+@json_option
+def list_classes(addresses: list[str], as_json: bool) -> None:
+    """The classes of the tenant, and which of them you may see."""
+    classes = call_node(addresses, lambda client: client.erasure.classes())
+    if as_json:
+        print_json({"items": list(map(asdict, classes))})
+        return
+    rows = [
+        (each.name, _retention_text(each.keep_s), _visibility_text(each), one_line(each.about))
+        for each in classes
+    ]
+    print_table(("CLASS", "KEPT", "YOU SEE", "ABOUT"), rows)
+
+
+@class_command.command("put")
+@click.argument("name")
+@click.option(
+    "--keep", metavar="TIME", help="After an execution's end, such as 90d; `history`: as long as that."
+)
+@click.option("--needs-reason/--no-reason", default=None, help="It opens only for who says why.")
+@click.option("--about", metavar="TEXT", help="What belongs to it.")
+@click.option("--dry-run", is_flag=True, help="Only say how much would go.")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def put_class(
+    name: str,
+    keep: str | None,
+    needs_reason: bool | None,
+    about: str | None,
+    dry_run: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Make the class NAME, or change it; what is not given stays as it is.
+
+    Where a shorter time erases something at once, it says how much and asks first.
+    """
+    given_s = None if keep in (None, _AS_HISTORY) else DurationParam(36_500).convert(keep, None, None)
+    known = {each.name: each for each in call_node(addresses, lambda client: client.erasure.classes())}
+    before = known.get(name, DataClass(name, "", None, False, False, False))
+    keep_s = before.keep_s if keep is None else given_s
+    if dry_run or keep_s != before.keep_s:
+        executions, values = call_node(
+            addresses, lambda client: client.erasure.would_expire(name, keep_s=keep_s)
+        )
+        what = format_counts((executions, "execution"), (values, "kept value"))
+        if dry_run:
+            expiring = {"goes": {"executions": executions, "values": values}}
+            report_result(f"{what} would lose data of the class {name}", expiring, as_json=as_json)
+            return
+        if executions or values:
+            note(f"{what} will lose data of the class {name}, for good")
+            confirm(f"Keep {name} {_retention_text(keep_s)}?", yes)
+    saved = call_node(
+        addresses,
+        lambda client: client.erasure.put_class(
+            name,
+            keep_s=keep_s,
+            needs_reason=before.needs_reason if needs_reason is None else needs_reason,
+            about=before.about if about is None else about,
+        ),
+    )
+    reason = ", and opens only with a reason" if saved.needs_reason else ""
+    report_result(
+        f"{saved.name} is kept {_retention_text(saved.keep_s)}{reason}", asdict(saved), as_json=as_json
+    )
+
+
+@class_command.command("delete")
+@click.argument("name")
+@change_request_options
+@node_option
+def delete_class(name: str, addresses: list[str]) -> None:
+    """Delete a class that no registered workflow uses; its values stay masked, for as long as the history."""
+    call_node(addresses, lambda client: client.erasure.delete_class(name))
+    note(f"the class {name} is deleted")
+
+
+@hold_command.command("list")
+@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
+@click.option("--cursor", help="Where the page before ended.")
+@node_option
+@json_option
+def list_holds(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
+    """The holds of the tenant. Those of one person: `data erase SUBJECT --dry-run`."""
+    holds, next_cursor = call_node(addresses, lambda client: client.erasure.holds(limit=limit, cursor=cursor))
+    if as_json:
+        print_json({"items": list(map(asdict, holds)), "cursor": next_cursor})
+        return
+    if not holds:
+        note("no holds; make one with: thaiyyal-node data hold put NAME --subject SUBJECT --why REASON")
+        return
+    rows = [
+        (each.name, _hold_target_text(each), age_text(each.at), each.by, one_line(each.why)) for each in holds
+    ]
+    print_table(("HOLD", "FOR", "MADE", "BY", "ABOUT"), rows)
+    if next_cursor is not None:
+        note(f"more: {repeat_command_with('--cursor', next_cursor)}")
+
+
+@hold_command.command("put")
+@click.argument("name")
+@click.option("--subject", help="All that is about this person, later executions too.")
+@click.option("--workflow", metavar="ID", help="All executions of this workflow, later ones too.")
+@click.option("--execution", metavar="ID", help="This execution.")
+@click.option(
+    "--why", required=True, metavar="REASON", help="It is kept: a case number, not the person's name."
+)
+@change_request_options
+@node_option
+@json_option
+def put_hold(name: str, why: str, addresses: list[str], as_json: bool, **what: str | None) -> None:
+    """Make the hold NAME, for a person, a workflow or an execution."""
+    if sum(each is not None for each in what.values()) != 1:
+        raise click.UsageError("give one of --subject, --workflow and --execution")
+    hold = call_node(addresses, lambda client: client.erasure.hold(name, why=why, **what))
+    text = f"{hold.name} holds {_hold_target_text(hold)}, until: thaiyyal-node data hold release {hold.name}"
+    report_result(text, asdict(hold), as_json=as_json)
+
+
+@hold_command.command("release")
+@click.argument("name")
+@change_request_options
+@node_option
+def release_hold(name: str, addresses: list[str]) -> None:
+    """End a hold: what only it has kept goes for good."""
+    call_node(addresses, lambda client: client.erasure.release(name))
+    note(f"the hold {name} is released")
+
+
+def format_counts(*counts: tuple[int, str]) -> str:
+    """`2 executions, 1 kept value`, or `nothing`."""
+    return ", ".join(f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count) or "nothing"
+
+
+def _retention_text(keep_s: float | None) -> str:
+    if keep_s is None:
+        return "as long as the history"
+    units = (("d", 86_400), ("h", 3600), ("m", 60))
+    unit, unit_s = next((each for each in units if keep_s % each[1] == 0), ("s", 1))
+    return f"for {keep_s / unit_s:.12g}{unit}"
+
+
+def _visibility_text(kind: DataClass) -> str:
+    return "a mask" if not kind.may_read else "values, with a reason" if kind.needs_reason else "values"
+
+
+def _hold_target_text(hold: LegalHold) -> str:
+    return (
+        "a person" if hold.kind == "subject" else one_line(f"{hold.kind} {hold.workflow or hold.execution}")
+    )

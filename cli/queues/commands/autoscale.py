@@ -1,0 +1,281 @@
+"""Keep as many workers as the load wants, until Ctrl-C. Who is one too many is drained before it ends.
+
+Without --exec the workers are processes on this machine; what follows `--` goes to their `start`, such as
+`-- --load mysteps --queues gpu`.
+
+With --pool there are several kinds of node, told apart by their label `class`. The cheapest kind that can take what
+waits is started (`cost prices`; without prices the first given), and the next one when it has not come in time.
+
+\b
+CMD runs with
+  THAIYYAL_WORKERS    how many workers there should be now
+  THAIYYAL_DRAINED    ids of workers that have nothing left to do: end these
+  THAIYYAL_ADDRESSES  their cluster addresses
+  THAIYYAL_POOL       with --pool: the one that all this is about
+  THAIYYAL_REGION     with --region: that
+and again, later, when it fails. For example
+  --exec 'kubectl scale deployment/worker --replicas=$THAIYYAL_WORKERS'
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import click
+from click.core import ParameterSource
+
+from cli.common.node_calls import FAIL_FAST
+from cli.common.options import DurationParam, node_option
+from cli.queues.autoscaler import POLL_INTERVAL_S, Autoscaler, Fleet
+from cli.server.init_process import fork_if_pid_1
+from cli.server.region_options import read_region
+from cli.ui.output import note
+from cli.ui.wait_notices import explained_waits
+from node.worker.autoscaling.scaler import ScalingLimits
+from thaiyyal.api.cluster import Member
+from thaiyyal.client import Client
+
+if TYPE_CHECKING:
+    from cli.queues.pool_options import PoolOptions
+    from cli.queues.pool_scaler import PoolScaler
+
+    _Scaling = tuple[Autoscaler | PoolScaler, list[Fleet]]
+
+SECTION = "Operate a cluster"
+ORDER = 120
+
+WORKERS_MAX: Final = 1000
+
+
+@click.command()
+@click.option(
+    "--min",
+    "least",
+    type=click.IntRange(0, WORKERS_MAX),
+    default=1,
+    show_default=True,
+    help="Workers at least.",
+)
+@click.option(
+    "--max",
+    "most",
+    type=click.IntRange(1, WORKERS_MAX),
+    default=8,
+    show_default=True,
+    help="Workers at most.",
+)
+@click.option(
+    "--exec",
+    "command",
+    metavar="CMD",
+    help="Run this in a shell for each new number; see below.  [default: processes here]",
+)
+@click.option(
+    "--pool",
+    "pools",
+    metavar="NAME=LEAST-MOST",
+    multiple=True,
+    help="A kind of node, such as spot=0-20, instead of --min and --max; once for each.",
+)
+@click.option(
+    "--pool-labels",
+    metavar="POOL:NAME=VALUE,…",
+    multiple=True,
+    help="The labels of its nodes beside `class`, such as spot:preemptible=true.  [default: as its first node tells]",
+)
+@click.option(
+    "--pool-resources",
+    metavar="POOL:NAME=AMOUNT,…",
+    multiple=True,
+    help="What each of its nodes has, such as big:memory=64GiB,gpu=1.  [default: as its first node tells]",
+)
+@click.option(
+    "--next-after",
+    default="2m",
+    show_default=True,
+    type=DurationParam(),
+    help="With --pool: nodes that have not come for so long are asked of the next pool.",
+)
+@click.option(
+    "--region",
+    metavar="NAME",
+    callback=read_region,
+    help="Where its workers stand; with --exec those elsewhere are left alone.  [default: here the cluster's only one]",
+)
+@click.option("--queue", metavar="NAME", help="Go by the load of this queue.  [default: all work]")
+@click.option(
+    "--slots",
+    type=click.IntRange(1, 1024),
+    help="Runners of each worker.  [default: with --exec as they have, else 1]",
+)
+@click.option(
+    "--grow-after", default="3s", show_default=True, type=DurationParam(), help="Too few for so long: more."
+)
+@click.option(
+    "--shrink-after",
+    default="1m",
+    show_default=True,
+    type=DurationParam(),
+    help="Too many for so long: fewer.",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Of processes here.  [default: a temporary one]",
+)
+@click.argument("options", metavar="[-- START OPTIONS]", nargs=-1)
+@node_option
+def command(
+    least: int,
+    most: int,
+    command: str | None,
+    pools: tuple[str, ...],
+    pool_labels: tuple[str, ...],
+    pool_resources: tuple[str, ...],
+    next_after: float,
+    region: str,
+    queue: str | None,
+    slots: int | None,
+    grow_after: float,
+    shrink_after: float,
+    data_dir: Path | None,
+    options: tuple[str, ...],
+    addresses: list[str],
+) -> None:
+    if least > most:
+        raise click.UsageError(f"--min {least} is more than --max {most}")
+    if command is not None and (options or data_dir is not None):
+        raise click.UsageError(
+            "--data-dir and what follows -- are for workers on this machine, not for --exec"
+        )
+    bounds = ScalingLimits(least=least, most=most, grow_after_s=grow_after, shrink_after_s=shrink_after)
+    source = click.get_current_context().get_parameter_source
+    given = {
+        name
+        for name in ("least", "most", "queue", "next_after")
+        if source(name) is ParameterSource.COMMANDLINE
+    }
+    if pools and given - {"next_after"}:
+        raise click.UsageError(
+            "each --pool has its own bounds and takes all queues that its nodes do: leave out --min, --max and --queue"
+        )
+    if not pools and (pool_labels or pool_resources or "next_after" in given):
+        raise click.UsageError("--pool-labels, --pool-resources and --next-after need a --pool")
+    from cli.queues.pool_options import read_pools
+
+    stated = read_pools(pools, pool_labels, pool_resources, WORKERS_MAX)
+    if any(option.partition("=")[0] == "--region" for option in options):
+        raise click.UsageError(
+            "give --region to `autoscale` itself, before --: it has to know where its workers stand"
+        )
+
+    def create_scaler(members: Sequence[Member]) -> _Scaling:
+        worker_region = region if region or command is not None else _only_region(members)
+        factory = _FleetFactory(
+            command, slots if command is not None else slots or 1, data_dir, options, worker_region
+        )
+        if stated:
+            return _with_pools(factory, members, stated, bounds, next_after)
+        fleet = factory.fleet(members, queue)
+        return Autoscaler(fleet, bounds, queue, factory.slots), [fleet]
+
+    fork_if_pid_1()
+    asyncio.run(_run(addresses, create_scaler))
+
+
+def _only_region(members: Sequence[Member]) -> str:
+    """For processes of this machine; "" where no member names one. Raises click.UsageError."""
+    regions = sorted({member.region for member in members if member.region})
+    if len(regions) > 1:
+        raise click.UsageError(
+            f"the cluster has several regions ({', '.join(regions)}): say with --region NAME where this machine is"
+        )
+    return regions[0] if regions else ""
+
+
+class _FleetFactory(NamedTuple):
+    """Where workers come from: the command, or this machine."""
+
+    command: str | None
+    slots: int | None
+    data_dir: Path | None
+    options: Sequence[str]
+    region: str
+
+    def fleet(
+        self, members: Sequence[Member], queue: str | None = None, pool: PoolOptions | None = None
+    ) -> Fleet:
+        from cli.queues.fleets import CommandFleet, LocalFleet
+
+        if self.command is not None:
+            return CommandFleet(
+                self.command, queue, members, pool=pool.name if pool else None, region=self.region
+            )
+        options = [*(("--region", self.region) if self.region else ()), *self.options]
+        if pool is None:
+            return LocalFleet(self.data_dir, self.slots or 1, options)
+        return LocalFleet(self.data_dir, self.slots or 1, [*pool.start_options, *options], name=pool.name)
+
+
+def _with_pools(
+    factory: _FleetFactory,
+    members: Sequence[Member],
+    stated: Sequence[PoolOptions],
+    times: ScalingLimits,
+    next_after_s: float,
+) -> _Scaling:
+    from cli.queues.pool_scaler import ManagedPool, PoolScaler
+    from cli.queues.pool_sizing import PoolSizer
+
+    is_plain = factory.command is None and not factory.options
+    kinds = [
+        ManagedPool(
+            name=pool.name,
+            bounds=replace(times, least=pool.least, most=pool.most),
+            fleet=factory.fleet(members, pool=pool),
+            shape=replace(
+                pool.shape(factory.slots, has_no_other_labels=is_plain), region=factory.region or None
+            ),
+            is_described=bool(pool.labels or pool.resources) or factory.command is None,
+        )
+        for pool in stated
+    ]
+    pools = PoolSizer(
+        {kind.name: kind.fleet.count for kind in kinds},
+        grow_after_s=times.grow_after_s,
+        shrink_after_s=times.shrink_after_s,
+        patience_s=next_after_s,
+    )
+    return PoolScaler(kinds, pools), [kind.fleet for kind in kinds]
+
+
+async def _run(addresses: list[str], create_scaler: Callable[[Sequence[Member]], _Scaling]) -> None:
+    # The first request is retried, so that a wrong address is reported immediately.
+    async with Client(addresses) as client, explained_waits(client):
+        members = await client.cluster.members()
+    scaler, fleets = create_scaler(members)
+    stop = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    # Whoever is asked may die: every member that has an API can answer.
+    known = list(
+        dict.fromkeys([*addresses, *(member.api_address for member in members if member.api_address)])
+    )
+    async with Client(known, retry=FAIL_FAST) as client:
+        try:
+            while not stop.is_set():
+                await scaler.poll(client, time.monotonic())
+                try:
+                    async with asyncio.timeout(POLL_INTERVAL_S):
+                        await stop.wait()
+                except TimeoutError:
+                    continue
+        finally:
+            note("ending")
+            await asyncio.gather(*(fleet.close(client) for fleet in fleets))

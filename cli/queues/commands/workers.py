@@ -1,0 +1,48 @@
+"""Nodes as workers: `pause NODE`, `resume NODE`; `members` lists them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.executions.batch_changes import by_option, reason_option
+from cli.ui.output import out_console, print_json
+
+SECTION = "Operate a cluster"
+ORDER = 100
+
+command = CommandGroup()
+
+
+@command.command("pause")
+@click.argument("name", metavar="NODE")
+@reason_option
+@by_option
+@change_request_options
+@node_option
+@json_option
+def pause_command(name: str, reason: str, by: str, addresses: list[str], as_json: bool) -> None:
+    """Give a node no new tasks. It stays, as leader and voter too; what runs there goes on."""
+    member = call_node(addresses, lambda client: client.cluster.pause(name, reason=reason, by=by))
+    _show_worker(member, as_json=as_json)
+
+
+@command.command("resume")
+@click.argument("name", metavar="NODE")
+@change_request_options
+@node_option
+@json_option
+def resume_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Give a paused node tasks again."""
+    _show_worker(call_node(addresses, lambda client: client.cluster.pause(name, on=False)), as_json=as_json)
+
+
+def _show_worker(member: Any, *, as_json: bool) -> None:
+    if as_json:
+        print_json(dict(member.raw))
+        return
+    out_console().print(member.id, "paused" if member.paused else member.status)

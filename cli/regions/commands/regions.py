@@ -1,0 +1,244 @@
+"""Show the regions, and whether the loss of any is survived: `drain`, `undrain`, `drill`.
+
+NODES and VOTERS are those that are up of all, where some are not. The columns on the right are round trips.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from dataclasses import replace
+from typing import Final
+
+import click
+from rich.text import Text
+
+from cli.common import exits
+from cli.common.approval_options import (
+    change_request_options,
+    change_request_options_with,
+    current_approval_settings,
+)
+from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
+from cli.common.options import CommandGroup, DurationParam, confirm, json_option, node_option, yes_option
+from cli.regions import output as lines
+from cli.server.region_options import read_region
+from cli.ui.hints import with_node
+from cli.ui.output import note, one_line, out_console, print_json, report_result
+from thaiyyal.api.regions import Drill, RegionDrain, RegionsOverview
+from thaiyyal.client import ApiError, Client
+
+SECTION = "Operate a cluster"
+ORDER = 25
+
+_poll_s: Final = 0.5
+_default_drill_s: Final = 60.0
+_drill_s_min: Final = 10.0  # as the node has them: nobody is asked for what it would refuse
+_drill_s_max: Final = 3600.0
+
+
+def _require_region(context: click.Context, parameter: click.Parameter, name: str) -> str:
+    if not name:
+        raise click.BadParameter("it is empty; `thaiyyal-node regions` shows the names")
+    return read_region(context, parameter, name)
+
+
+_region_argument = click.argument("region", callback=_require_region)
+
+
+@click.group(cls=CommandGroup, invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
+@node_option
+@json_option
+@click.pass_context
+def command(context: click.Context, addresses: list[str], as_json: bool) -> None:
+    if context.invoked_subcommand is not None:
+        typed = click.core.ParameterSource.COMMANDLINE
+        if any(context.get_parameter_source(name) is typed for name in context.params):
+            raise click.UsageError(f"options stand behind `{context.invoked_subcommand}`")
+        return
+    view = call_node(addresses, lambda client: client.regions.view(), retry=WAIT_FOR_DIAGNOSIS)
+    if as_json:
+        print_json(dict(view.raw))
+        return
+    if not view.regions:
+        note(lines.NO_REGIONS_HINT)
+        return
+    out = out_console()
+    table = lines.table_lines(view.regions, out.width)
+    for before, line in zip(["", *table], table, strict=False):
+        out.print(Text(line, style="" if before else "bold"))
+    out.print(Text(lines.verdict_line(view), style=lines.verdict_style(view)))
+    for line in lines.remarks(view):
+        out.print(Text(with_node(line), style="yellow"))
+
+
+@command.command("drain")
+@_region_argument
+@change_request_options_with(
+    "Return when it does not lead and nothing runs there; where others have to agree, wait for that first."
+)
+@click.option(
+    "--timeout", "timeout_s", type=click.FloatRange(min=0, min_open=True), default=600.0, show_default=True,
+    help="With --wait, in seconds.",
+)  # fmt: skip
+@node_option
+@json_option
+def drain_command(region: str, timeout_s: float, addresses: list[str], as_json: bool) -> None:
+    """Before maintenance: the leader leaves a region, its tasks end, and new ones go elsewhere."""
+    wait = current_approval_settings().wait
+    back = f"take it back: {lines.undrain_command(region)}"
+    has_started = False
+
+    async def request(client: Client) -> RegionDrain:
+        nonlocal has_started
+        drain = await client.regions.drain(region)
+        has_started = True
+        return await _wait_drained(client, drain, timeout_s) if wait else drain
+
+    try:
+        drain = call_node(addresses, request)
+    except KeyboardInterrupt:
+        if has_started:
+            note(f"the drain of {region} goes on; {back}")
+        raise
+    report_result(f"{lines.drain_line(drain)}; {back}", dict(drain.raw), as_json=as_json)
+
+
+async def _wait_drained(client: Client, drain: RegionDrain, timeout_s: float) -> RegionDrain:
+    deadline = time.monotonic() + timeout_s
+    reported = ""
+    while not drain.drained:
+        if (line := lines.drain_line(drain)) != reported:
+            note(reported := line)
+        if time.monotonic() >= deadline:
+            text = f"{drain.region} is not drained after {timeout_s:g} s, and the drain goes on"
+            raise exits.Stop(text, exits.NOT_OK)
+        await asyncio.sleep(_poll_s)
+        view = await client.regions.view()
+        if view.leader_id is None:  # as while it hands over
+            continue
+        found = next((each.drain for each in view.regions if each.name == drain.region), None)
+        if found is None:
+            raise exits.Stop(
+                f"{drain.region} is not being drained any more: that was taken back", exits.NOT_OK
+            )
+        drain = found
+    return drain
+
+
+@command.command("undrain")
+@_region_argument
+@change_request_options
+@node_option
+@json_option
+def undrain_command(region: str, addresses: list[str], as_json: bool) -> None:
+    """Take a drain back: the region gets tasks again, and may lead."""
+    drain = call_node(addresses, lambda client: client.regions.undrain(region))
+    report_result(f"{region} is not drained any more", dict(drain.raw), as_json=as_json)
+
+
+@command.command("drill")
+@_region_argument
+@click.option("--for", "for_s", type=DurationParam(), help="So long it is silent, 10s to 1h.  [default: 1m]")
+@click.option("--detach", is_flag=True, help="Return once it has begun; it ends by itself.")
+@click.option("--follow", is_flag=True, help="Begin none: show the one that runs, or the last one's report.")
+@click.option("--end", is_flag=True, help="Begin none: end the one that runs.")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def drill_command(
+    region: str, for_s: float | None, detach: bool, follow: bool, end: bool, yes: bool, addresses: list[str],
+    as_json: bool,
+) -> None:  # fmt: skip
+    """As if a region were lost, and back: its writes end, then its nodes fall silent.
+
+    It reports for how long nobody decided. It is refused if the cluster would not survive it now, and ends early if
+    another region falters: then, and if something is not as before, the exit status is 1.
+    """
+    if follow and (end or detach):
+        raise click.UsageError("--follow only looks on: it goes with neither --end nor --detach")
+    if for_s is not None and (follow or end):
+        raise click.UsageError("--for is of a drill that begins; --follow and --end are of one that runs")
+    if for_s is not None and not _drill_s_min <= for_s <= _drill_s_max:
+        raise click.BadParameter("a drill lasts 10s to 1h", param_hint="--for")
+    if follow:
+        drill = _last_drill(call_node(addresses, lambda client: client.regions.view()), region)
+    elif end:
+        drill = call_node(addresses, lambda client: _end_drill(client, region))
+    else:
+        drill = _start_drill(addresses, region, for_s or _default_drill_s, yes=yes)
+    if detach:
+        report_result(f"{lines.drill_line(drill)}\n{_drill_hints(drill)}", dict(drill.raw), as_json=as_json)
+        return
+    drill = _follow_drill(addresses, drill)
+    is_well = drill.outcome in ("completed", "stopped") and not drill.not_as_before
+    if as_json:
+        print_json(dict(drill.raw))
+    else:
+        out_console().print(Text(lines.drill_line(drill), style="green" if is_well else "yellow"))
+    if not is_well:
+        sys.exit(exits.NOT_OK)
+
+
+def _last_drill(view: RegionsOverview, region: str) -> Drill:
+    found = next((drill for drill in view.drills if drill.region == region), None)
+    if found is None:
+        raise exits.Stop(f"no drill of {region} is known; begin one without --follow", exits.NOT_OK)
+    return found
+
+
+def _start_drill(addresses: list[str], region: str, for_s: float, *, yes: bool) -> Drill:
+    view = call_node(addresses, lambda client: client.regions.view())
+    target = next((each for each in view.regions if each.name == region), None)
+    if target is not None and view.leader_id is not None and region not in view.fatal and view.drill is None:
+        time_text = f"{for_s / 60:g} min" if for_s % 60 == 0 else f"{for_s:g} s"
+        pause = " It leads: for some seconds nobody will decide." if target.leads else ""
+        confirm(f"Let all nodes of {region} fall silent for {time_text}?{pause}", yes)
+    else:  # it will be refused with the reason, unless that has changed this moment
+        confirm(f"Ask for a drill of {region}?", yes)
+    drill = call_node(addresses, lambda client: client.regions.drill(region, for_s=for_s))
+    if view.answered_in == region:
+        note("the node that is asked falls silent too: it tells the rest when it is back")
+    return drill
+
+
+async def _end_drill(client: Client, region: str) -> Drill:
+    """A silent node would wait for a leader until the drill is over by itself."""
+    view = await client.regions.view()
+    if view.answered_in != region or not view.silent:
+        return await client.regions.end_drill(region)
+    try:
+        members = await client.cluster.members()
+    except ApiError:  # a worker knows them by the leader only
+        members = ()
+    others = [each.api_address for each in members if each.region != region and each.api_address]
+    raise exits.Stop(
+        f"the node that is asked is silent in this drill, and reaches no leader; ask one of another region: "
+        f"thaiyyal-node regions drill {region} --end --node {one_line(others[0]) if others else 'ADDRESS'}",
+        exits.REFUSED,
+    )
+
+
+def _follow_drill(addresses: list[str], drill: Drill) -> Drill:
+    async def request(client: Client) -> Drill:
+        now, reported = drill, {""}
+        async for now in client.regions.follow(drill):
+            news = [part for part in now.detail.split("; ") if part not in reported]
+            if not now.has_ended and (news or now.phase not in reported):
+                note(lines.drill_line(replace(now, detail="; ".join(news))))
+            reported |= {now.phase, *news}
+        return now
+
+    try:
+        return call_node(addresses, request, retry=WAIT_FOR_DIAGNOSIS)
+    except KeyboardInterrupt:
+        note(f"the drill of {drill.region} goes on, and ends by itself\n{_drill_hints(drill)}")
+        raise
+
+
+def _drill_hints(drill: Drill) -> str:
+    return (
+        f"follow it: {lines.drill_command(drill, '--follow')}\nend it: {lines.drill_command(drill, '--end')}"
+    )

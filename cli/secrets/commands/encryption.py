@@ -1,0 +1,92 @@
+"""Keys behind secrets and --encrypt-payloads: `new-key`, `status`, `rewrap`, `new-data-key`, `new-link-key`."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import note, print_json, print_table
+
+SECTION = "Operate a cluster"
+ORDER = 110
+
+command = CommandGroup()
+
+
+@command.command("new-key")
+def new_key_command() -> None:
+    """Print a new master key. Asks no node.
+
+    \b
+      (umask 077; thaiyyal-node encryption new-key > master.key)
+    """
+    from node.identity.master_keys import KEY_BYTES, new_key_text
+
+    click.echo(new_key_text(secrets.token_bytes(KEY_BYTES)))
+
+
+@command.command("status")
+@node_option
+@json_option
+def status_command(addresses: list[str], as_json: bool) -> None:
+    """Show which master keys the node has, and which are still needed."""
+    _show(call_node(addresses, lambda client: client.cluster.encryption()), as_json=as_json)
+
+
+@command.command("rewrap")
+@change_request_options
+@node_option
+@json_option
+def rewrap_command(addresses: list[str], as_json: bool) -> None:
+    """Seal data keys and secrets anew under the newest master key.
+
+    After it no other master key is needed. Broken off, it goes on when it is run again.
+    """
+    found = call_node(addresses, lambda client: client.cluster.rewrap_keys())
+    _show(found, as_json=as_json)
+    if not as_json:
+        note(f"{found['rewrapped']} sealed anew")
+
+
+@command.command("new-data-key")
+@click.option("--tenant", help="Whose; without it your own.")
+@change_request_options
+@node_option
+@json_option
+def new_data_key_command(tenant: str | None, addresses: list[str], as_json: bool) -> None:
+    """Seal a tenant's values under a new key from now on; older ones stay readable."""
+    _show(call_node(addresses, lambda client: client.cluster.new_data_key(tenant)), as_json=as_json)
+
+
+@command.command("new-link-key")
+@change_request_options
+@node_option
+@json_option
+def new_link_key_command(addresses: list[str], as_json: bool) -> None:
+    """End all addresses that steps have made by `link(…)`; new ones are made with a new key."""
+    _show(call_node(addresses, lambda client: client.cluster.new_link_key()), as_json=as_json)
+
+
+def _show(found: Mapping[str, Any], *, as_json: bool) -> None:
+    if as_json:
+        print_json(dict(found))
+        return
+    masters, in_use = found["master_keys"], found["in_use"]
+    rows = [
+        (
+            key,
+            "current" if key == found["master_key"] else "older" if key in masters else "MISSING HERE",
+            in_use.get(key, 0),
+            "" if in_use.get(key) or key == found["master_key"] else "no longer needed",
+        )
+        for key in dict.fromkeys([*masters, *in_use])
+    ]
+    print_table(("MASTER KEY", "STATE", "SEALS", ""), rows)
+    tenants = ", ".join(f"{name} ({count})" for name, count in sorted(found["tenants"].items()))
+    note(f"tenants whose values are sealed (data keys): {tenants or 'none'}")

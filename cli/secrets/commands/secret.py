@@ -1,0 +1,112 @@
+"""Secrets that steps read by `{{ secrets.NAME }}`: `set NAME`, `link NAME PLACE`, `list`, `delete NAME`."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import CommandGroup, json_option, node_option
+from cli.ui.output import note, print_json, print_table
+from cli.ui.wait_notices import waiting_for
+
+SECTION = "Run workflows"
+ORDER = 60
+
+command = CommandGroup()
+
+
+@command.command("set")
+@click.argument("name")
+@change_request_options
+@node_option
+def set_command(name: str, addresses: list[str]) -> None:
+    """Keep a secret, or replace it. Its value is read from standard input, or asked for on a terminal.
+
+    \b
+      thaiyyal-node secret set BILLING_TOKEN
+      thaiyyal-node secret set BILLING_TOKEN < token.txt
+
+    One line break at the end does not count.
+    """
+    value = _read_value()
+    call_node(addresses, lambda client: client.set_secret(name, value))
+    note(f"kept: steps read it by {{{{ secrets.{name} }}}}")
+
+
+def _read_value() -> str:
+    """Never an argument: others could read it in the list of processes and in the shell's history."""
+    if sys.stdin.isatty():
+        value: str = click.prompt("Value", hide_input=True, confirmation_prompt=True, err=True)
+        return value
+    with waiting_for("the value on standard input"):
+        data = sys.stdin.buffer.read()
+    try:
+        value = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+    except UnicodeDecodeError:
+        raise exits.Stop(
+            "the secret is no text in UTF-8; keep other bytes as base64 (`base64 FILE | …`)", exits.REFUSED
+        ) from None
+    return value.removesuffix("\n").removesuffix("\r")
+
+
+@command.command("link")
+@click.argument("name")
+@click.argument("place")
+@change_request_options
+@node_option
+def link_command(name: str, place: str, addresses: list[str]) -> None:
+    """Say where a secret lives; it is fetched from there when a step reads it. It replaces one of this name.
+
+    \b
+      thaiyyal-node secret link refund_db vault:database/creds/refunds
+      thaiyyal-node secret link BILLING_TOKEN 'vault:secret/billing#token'
+      thaiyyal-node secret link mail file:mail
+
+    PLACE is STORE:PATH. Stores are declared by the nodes' operator (`start --secret-stores`).
+    """
+    call_node(addresses, lambda client: client.link_secret(name, place))
+    note(f"linked: steps read it by {{{{ secrets.{name} }}}} or ctx.secret({name!r})")
+
+
+@command.command("unlink")
+@click.argument("name")
+@change_request_options
+@node_option
+def unlink_command(name: str, addresses: list[str]) -> None:
+    """Forget a link. The store keeps what it has; steps that read it fail from then on."""
+    call_node(addresses, lambda client: client.unlink_secret(name))
+    note("unlinked")
+
+
+@command.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """Show the names of secrets, and where linked ones live; nothing shows their values."""
+    found = call_node(addresses, lambda client: client.secrets())
+    if as_json:
+        print_json([dict(secret) for secret in found])
+        return
+    if not found:
+        note("no secrets yet; keep one with: thaiyyal-node secret set NAME")
+        return
+    columns = 4 if any(secret.get("place") for secret in found) else 3
+    print_table(
+        ("NAME", "CREATED", "CHANGED", "PLACE")[:columns],
+        [(s["name"], s["created_at"], s["changed_at"], s.get("place") or "kept")[:columns] for s in found],
+        whole=("NAME", "PLACE"),
+    )
+
+
+@command.command("delete")
+@click.argument("name")
+@change_request_options
+@node_option
+def delete_command(name: str, addresses: list[str]) -> None:
+    """Forget a secret. Steps that read it fail from then on."""
+    call_node(addresses, lambda client: client.delete_secret(name))
+    note("deleted")

@@ -1,0 +1,81 @@
+"""Options of `start` about the audit log."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+import click
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+_SIZE: Final = re.compile(r"([0-9]{1,15}(?:\.[0-9]+)?) *(?:([kmgt])(i?))?b?", re.IGNORECASE)
+_DISK_BYTES_MIN: Final = 10**6
+
+
+def _archive(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+    if not value:
+        return ""
+    from node.features.audit.log.archive_stores import normalize_archive_location
+
+    try:
+        return normalize_archive_location(value)
+    except (ValueError, RuntimeError) as error:
+        raise click.BadParameter(str(error), context, parameter) from None
+
+
+def _authority(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+    if not value:
+        return ""
+    from node.features.audit.log.timestamps.tsa_client import validate_tsa_url
+
+    try:
+        validate_tsa_url(value.strip())
+    except ValueError as error:
+        raise click.BadParameter(str(error), context, parameter) from None
+    return value.strip()
+
+
+def _size(context: click.Context, parameter: click.Parameter, value: str) -> int:
+    found = _SIZE.fullmatch(value.strip())
+    size = 0
+    if found is not None:
+        power = " kmgt".index((found[2] or " ").lower())
+        size = int(float(found[1]) * (1024 if found[3] else 1000) ** power)
+    if not _DISK_BYTES_MIN <= size < 2**62:
+        text = f"{value!r} is no size of 1MB or more; write it with its unit: 500MB, 20GB, 1.5TiB"
+        raise click.BadParameter(text, context, parameter)
+    return size
+
+
+_OPTIONS: Final = (
+    click.option(
+        "--audit-archive",
+        metavar="DIR|URL",
+        callback=_archive,
+        help="Where the audit log is kept for years: a directory that all voters share, or s3://BUCKET/PREFIX. Give "
+        "all voters the same (docs/features/audit.md).",
+    ),
+    click.option(
+        "--audit-tsa",
+        metavar="URL",
+        callback=_authority,
+        help="A time stamp authority (RFC 3161), which is asked for a stamp of each segment of the audit log.",
+    ),
+    click.option(
+        "--audit-disk",
+        metavar="SIZE",
+        default="20GB",
+        show_default=True,
+        callback=_size,
+        help="Room for segments of the audit log on a voter. What the archive has goes first, then the oldest.",
+    ),
+)
+
+
+def audit_options(command: Command) -> Command:
+    """All of them, in the order of the help."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command

@@ -1,0 +1,166 @@
+"""The nodes of a self-test: started, killed, paused. Linux ends them with this process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import signal
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+from cli.common.node_calls import FAIL_FAST
+from cli.server.chaos.network import ChaosNetwork
+from cli.server.dev_cluster import DevNode, create_dev_nodes
+from cli.server.processes import START_NODE, node_environment, parent_death_hook
+from thaiyyal.client import Client, ClientError
+
+T = TypeVar("T")
+
+VOTERS: Final = 3
+NAMES: Final = ("n1", "n2", "n3", "n4")
+WORKER: Final = "n4"
+API_PORT: Final = 17410
+FORM_TIMEOUT_S: Final = 120.0
+
+
+class ChaosFailed(Exception):
+    """The test itself could not be made; the text says why."""
+
+
+class ChaosCluster:
+    """Use as `async with`: nothing is left at its end."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.ledger = directory / "effects"
+        self._children = {child.name: child for child in create_dev_nodes(directory, len(NAMES), API_PORT)}
+        self.network = ChaosNetwork(
+            [(name, child.ports.cluster, partial(_pid, child)) for name, child in self._children.items()]
+        )
+        self._ids: dict[str, str] = {}
+
+    async def __aenter__(self) -> ChaosCluster:
+        await self.network.open()
+        try:
+            await self._form()
+        except BaseException:
+            await self.__aexit__()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        for child in self._children.values():
+            if child.is_running and child.process is not None:
+                child.process.kill()
+                await child.process.wait()
+        await self.network.close()
+        shutil.rmtree(self.directory, ignore_errors=True)
+
+    @property
+    def addresses(self) -> list[str]:
+        """Of the API of every node."""
+        return [child.api for child in self._children.values()]
+
+    def api(self, name: str) -> str:
+        """Of one node."""
+        return self._children[name].api
+
+    async def leader(self) -> str:
+        """The node that leads, as soon as somebody knows."""
+        async with Client(self.addresses, retry=FAIL_FAST) as client:
+
+            async def known() -> str | None:
+                leader_id = (await client.cluster.view()).leader_id
+                return next((name for name, id in self._ids.items() if id == leader_id), None)
+
+            return await poll_until(known, "a leader", 60.0)
+
+    # ---- what is done to it
+
+    async def kill(self, name: str) -> None:
+        """kill -9."""
+        process = self._children[name].process
+        assert process is not None
+        process.kill()
+        await process.wait()
+
+    async def restart(self, name: str) -> None:
+        """On the same data."""
+        await self._launch(self._children[name], token=None)
+
+    def pause(self, name: str, *, on: bool = True) -> None:
+        """SIGSTOP: it stands still, and its connections stay open."""
+        pid = _pid(self._children[name])
+        assert pid is not None
+        os.kill(pid, signal.SIGSTOP if on else signal.SIGCONT)
+
+    # ---- forming
+
+    async def _form(self) -> None:
+        first, *others = self._children.values()
+        await self._launch(first, token=None)
+        async with Client(first.api, retry=FAIL_FAST) as client:
+
+            async def token() -> str | None:
+                return (await client.cluster.create_token(uses=len(others), ttl_s=600.0, note="chaos")).text
+
+            text = await poll_until(token, "the first node", FORM_TIMEOUT_S)
+            for child in others:
+                await self._launch(child, token=text)
+
+            async def is_formed() -> bool:
+                members = await client.cluster.members()
+                voters = sum(member.vote in ("leader", "voter") for member in members)
+                return voters == VOTERS and sum(member.status == "up" for member in members) == len(NAMES)
+
+            await poll_until(is_formed, "all nodes", FORM_TIMEOUT_S)
+        for name, child in self._children.items():
+            async with Client(child.api, retry=FAIL_FAST) as client:
+                self._ids[name] = str((await client.status())["node_id"])
+
+    async def _launch(self, child: DevNode, *, token: str | None) -> None:
+        first = next(iter(self._children))
+        proxy_host = self.network.proxies[child.name].host
+        command = [*START_NODE, "--data-dir", str(child.directory)]
+        command += ["--api", child.api, "--cluster", child.cluster, "--advertise", proxy_host]
+        command += ["--slots", "1", "--load", "cli.server.chaos.steps", "--log-format", "json"]
+        if child.name != first:
+            proxy = self.network.proxies[first]
+            command += ["--join", f"{proxy.host}:{proxy.port}"]
+        if child.name == WORKER:
+            command += ["--role", "worker"]
+        child.directory.mkdir(exist_ok=True)
+        with child.log.open("ab") as log:
+            child.process = await asyncio.create_subprocess_exec(
+                *command,
+                stdin=asyncio.subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=node_environment(token),
+                start_new_session=True,
+                preexec_fn=parent_death_hook(),
+            )
+
+
+async def poll_until(probe: Callable[[], Awaitable[T | None]], what: str, timeout_s: float) -> T:
+    """The first answer that is something. Raises ChaosFailed when none comes in time."""
+    error: object = "no answer"
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while True:
+                try:
+                    found = await probe()
+                    if found:
+                        return found
+                except ClientError as failure:
+                    error = failure
+                await asyncio.sleep(0.2)
+    raise ChaosFailed(f"the throw-away cluster has not come up: waiting for {what} ({error})")
+
+
+def _pid(child: DevNode) -> int | None:
+    return child.process.pid if child.process is not None and child.is_running else None

@@ -1,0 +1,51 @@
+"""Run the Python that this command runs on, as with `python -m pip install pandas`.
+
+All arguments are Python's. What pip installs is there for the steps of nodes that this command starts. With the single
+file it is kept through updates, in the folder that `thaiyyal-node version` names.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from importlib.util import find_spec
+from pathlib import Path
+
+import click
+
+from cli.common import exits
+from cli.single_file.packages import is_foreign, stale_packages_warning
+from cli.ui.hints import program_name
+from node.interpreter import single_file
+
+SECTION = "About"
+ORDER = 30
+
+
+class _Verbatim(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Nothing is ours but a lone --help; Python's own is -h."""
+        return super().parse_args(ctx, args if args == ["--help"] else ["--", *args])
+
+
+@click.command(cls=_Verbatim, context_settings={"help_option_names": ["--help"]})
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def command(arguments: tuple[str, ...]) -> None:
+    if arguments[:2] == ("-m", "pip"):
+        _check_pip(arguments[2:])
+    if single_file() and (warning := stale_packages_warning(Path(sys.prefix), shlex.quote(program_name()))):
+        click.echo(f"Warning: {warning}", err=True)
+    os.execv(sys.executable, [sys.executable, *arguments])  # noqa: S606 - no shell
+
+
+def _check_pip(arguments: tuple[str, ...]) -> None:
+    if find_spec("pip") is None:
+        instead = shlex.join(["uv", "pip", *arguments, "--python", sys.executable])
+        raise exits.Stop(
+            f"this environment has no pip, like those that uv makes. With uv: {instead}", exits.NOT_OK
+        )
+    if single_file() and sys.prefix != sys.base_prefix and is_foreign(Path(sys.prefix)):
+        raise exits.Stop(
+            f"{sys.prefix} belongs to another Python: let THAIYYAL_PACKAGES name a new folder", exits.USAGE
+        )

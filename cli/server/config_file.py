@@ -1,0 +1,170 @@
+"""The settings of a node in a TOML file, read into what click takes as values of the options of `start`.
+
+A key is the option's name with underscores: `--data-dir` is `data_dir`. There is no list of keys: names, forms and
+bounds are those of the options. Options that are given several times take a list, those of NAME=VALUE a table. Paths
+are relative to the file's directory.
+"""
+
+from __future__ import annotations
+
+import difflib
+import json
+import re
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from cli.common import exits
+
+file_bytes_max: Final = 1024 * 1024
+_TABLE: Final = re.compile(r"\s*\[+\s*([\w-]+)")
+
+
+class ConfigInvalid(click.ClickException):
+    """A setting from a file or a variable is wrong; the text begins with its place."""
+
+    exit_code = exits.USAGE
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigFile:
+    """`values` and `lines` (from 1) have a key for each setting in the file."""
+
+    path: Path
+    values: Mapping[str, Any] = field(repr=False)
+    lines: Mapping[str, int]
+
+    def location(self, key: str) -> str:
+        """`/etc/thaiyyal-node/config.toml:12`."""
+        return f"{self.path}:{self.lines[key]}"
+
+
+def read_config_file(path: Path, options: Mapping[str, click.Option]) -> ConfigFile:
+    """`options` by their keys. Raises ConfigInvalid for the first thing that is wrong."""
+    text = _text(path)
+    try:
+        document = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        raise ConfigInvalid(f"{path}: not TOML: {error}.{_hint(str(error))}") from None
+    except RecursionError:
+        raise ConfigInvalid(f"{path}: nested too deeply") from None
+    lines = {key: _line_of(text, key) for key in document}
+    values = {}
+    for key, value in document.items():
+        try:
+            if key not in options:
+                raise ValueError(f"no setting `{key}`; {_suggestion(key, options)}")
+            _check_not_misplaced(key, value, options)
+            values[key] = _to_option_value(options[key], value, path.parent)
+        except ValueError as error:
+            raise ConfigInvalid(f"{path}:{lines[key]}: {error}") from None
+    return ConfigFile(path, values, lines)
+
+
+def _text(path: Path) -> str:
+    try:
+        with path.open("rb") as file:
+            content = file.read(file_bytes_max + 1)
+    except OSError as error:
+        raise ConfigInvalid(
+            f"{path} cannot be read: {error.strerror or error}; --config /dev/null starts without a file"
+        ) from None
+    if len(content) > file_bytes_max:
+        raise ConfigInvalid(f"{path} is larger than {file_bytes_max} bytes")
+    try:
+        return content.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise ConfigInvalid(f"{path}: not UTF-8 text at byte {error.start}") from None
+
+
+def _hint(problem: str) -> str:
+    if "Expected '='" in problem:
+        return " A setting is written `name = value`."
+    if "overwrite" in problem:
+        return " It is set there a second time."
+    if "Invalid value" in problem:
+        return ' Text stands in quotes: data_dir = "/var/lib/thaiyyal".'
+    return ""
+
+
+def _suggestion(key: str, options: Mapping[str, click.Option]) -> str:
+    from node.coordinator.settings import FLOW_LIMITS
+
+    if key in FLOW_LIMITS:
+        return f"it is a limit: limit = {{ {key} = … }}"
+    near = difflib.get_close_matches(key.replace("-", "_"), options, n=1)
+    if near:
+        return f"did you mean `{near[0]}`?"
+    return "`thaiyyal-node config example` shows all there are"
+
+
+def _check_not_misplaced(key: str, value: Any, options: Mapping[str, click.Option]) -> None:
+    """What stands below `[limit]` belongs to it, also when it was meant for the node."""
+    if key not in ("limit", "setting") or not isinstance(value, dict):
+        return
+    for name in value:
+        if name in options:
+            raise ValueError(
+                f"`{name}` stands below [{key}] and so belongs to it; put it above the first [table]"
+            )
+
+
+def _to_option_value(option: click.Option, value: Any, directory: Path) -> Any:
+    """As it would come from the command line. Raises ValueError with what is allowed."""
+    takes_pairs = "=" in (option.metavar or "")
+    takes_list = option.multiple or "," in (option.metavar or "")
+    if isinstance(value, dict) and takes_pairs:
+        return [f"{name}={_text_of(each)}" for name, each in value.items()]
+    if isinstance(value, list) and takes_list:
+        if not all(isinstance(each, str | int | float) for each in value):
+            raise ValueError(f"`{key_of(option)}` takes a list of texts")
+        texts = [_text_of(each) for each in value]
+        return texts if option.multiple else ",".join(texts)
+    if option.is_flag:
+        if isinstance(value, bool):
+            return value
+    elif isinstance(value, str) or (isinstance(value, int | float) and not isinstance(value, bool)):
+        if isinstance(option.type, click.Path) and isinstance(value, str):
+            return str(directory / Path(value).expanduser())
+        return [str(value)] if option.multiple else str(value)
+    raise ValueError(f"`{key_of(option)}` must be {_describe_allowed(option)}, not {_text_of(value)}")
+
+
+def _describe_allowed(option: click.Option) -> str:
+    if option.is_flag:
+        return "true or false"
+    if isinstance(option.type, click.IntRange | click.FloatRange):
+        return "a number"
+    if isinstance(option.type, click.Choice):
+        return " or ".join(json.dumps(choice) for choice in option.type.choices)
+    if "=" in (option.metavar or ""):
+        return "a table, { NAME = VALUE }"
+    return f"a list of texts, {option.metavar}" if option.multiple else f"a text, {option.metavar or 'TEXT'}"
+
+
+def _text_of(value: Any) -> str:
+    return value if isinstance(value, str) else json.dumps(value, default=str)
+
+
+def _line_of(text: str, key: str) -> int:
+    """Where a setting or its table begins; 1 for what is written in a way that this does not know."""
+    name = re.compile(rf"\s*[\"']?{re.escape(key)}[\"']?\s*[=.]")
+    top = True
+    for number, line in enumerate(text.splitlines(), 1):
+        table = _TABLE.match(line)
+        if table is not None:
+            top = False
+            if table[1] == key:
+                return number
+        elif top and name.match(line):
+            return number
+    return 1
+
+
+def key_of(option: click.Option) -> str:
+    """`--data-dir` is `data_dir`, here and, in capitals behind THAIYYAL_, in the environment."""
+    return option.opts[0].removeprefix("--").replace("-", "_")

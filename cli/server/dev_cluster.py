@@ -1,0 +1,451 @@
+"""`dev`: a whole cluster of real node processes on this machine, one command, Ctrl-C ends it.
+
+The first node founds the cluster; the others get a token over its API and join. Each is a child process in a session of
+its own, so that Ctrl-C reaches this process alone and the nodes end in order; when it is killed, Linux ends them. Logs
+go to files beside the data. With `--data-dir` the ports are kept too, and the next `dev` goes on with the same cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import cycle
+from pathlib import Path
+from typing import Any, Final
+
+from rich.text import Text
+
+from cli.cluster.member_output import (
+    MEMBER_COLUMNS,
+    MEMBER_DROPS,
+    fault_tolerance_line,
+    member_rows,
+    with_regions,
+)
+from cli.common import exits
+from cli.common.addresses import port_is_free
+from cli.common.node_calls import FAIL_FAST
+from cli.server.cluster_options import has_identity
+from cli.server.processes import START_NODE, log_line, log_tail, node_environment, parent_death_hook
+from cli.ui.hints import with_node
+from cli.ui.output import err_console, note, out_console, plain_table
+from cli.ui.wait_notices import waiting_for
+from node.site_file import load_site
+from node.sites import NO_SITE, Site
+from thaiyyal.api.cluster import Cluster, Member
+from thaiyyal.client import ApiError, Client, ClientError
+
+nodes_max: Final = 32
+# A node imports, opens its log and starts runners: seconds on a busy machine.
+start_timeout_s: Final = 90.0
+# A stop drains for 5 s at most; what has not ended then is killed, which loses nothing either.
+stop_timeout_s: Final = 25.0
+_COLOURS: Final = ("cyan", "green", "magenta", "yellow", "blue", "bright_red")
+
+
+@dataclass(frozen=True, slots=True)
+class DevNodePorts:
+    """Of one node, on 127.0.0.1. `cluster` is TCP and UDP."""
+
+    api: int
+    cluster: int
+
+
+@dataclass(slots=True)
+class DevNode:
+    """One node process. The only writer of `process` is Development."""
+
+    name: str
+    directory: Path
+    ports: DevNodePorts
+    colour: str
+    site: Site = NO_SITE
+    process: asyncio.subprocess.Process | None = None
+    printed: int = 0  # bytes of the log that were shown with --verbose
+    exit_reported: bool = False  # its end was reported
+    started: bool = False
+    watch_task: asyncio.Task[None] | None = field(default=None, repr=False)
+
+    @property
+    def log(self) -> Path:
+        return self.directory.with_name(f"{self.name}.log")
+
+    @property
+    def api(self) -> str:
+        return f"127.0.0.1:{self.ports.api}"
+
+    @property
+    def cluster(self) -> str:
+        return f"127.0.0.1:{self.ports.cluster}"
+
+    @property
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.returncode is None
+
+
+def create_dev_nodes(directory: Path, nodes: int, api_port: int) -> list[DevNode]:
+    """The nodes n1, n2 … with their ports: those of the last time, else free ones, written down for the next."""
+    ports_file = directory / "dev.json"
+    try:
+        written: dict[str, Any] = json.loads(ports_file.read_text()) if ports_file.exists() else {}
+        known = {name: DevNodePorts(**ports) for name, ports in written.items()}
+    except (ValueError, TypeError, AttributeError):
+        raise OSError(
+            f"{ports_file.name} there is not what `dev` writes: remove it, or choose another directory"
+        ) from None
+    count = max(nodes, len(known))
+    taken = {port for ports in known.values() for port in (ports.api, ports.cluster)}
+    children = []
+    for number in range(count):
+        name = f"n{number + 1}"
+        if name in known:
+            ports = known[name]
+        else:
+            ports = _free_ports(taken, api_port)
+            taken |= {ports.api, ports.cluster}
+        children.append(DevNode(name, directory / name, ports, _COLOURS[number % len(_COLOURS)]))
+    new = ports_file.with_suffix(".new")
+    new.write_text(
+        json.dumps(
+            {child.name: {"api": child.ports.api, "cluster": child.ports.cluster} for child in children}
+        )
+    )
+    os.replace(new, ports_file)
+    return children
+
+
+def assign_regions(children: Sequence[DevNode], regions: Sequence[str], witness: str) -> None:
+    """Deal them out to `regions` in turn; with `witness` the last is one, there. What is not said is as it was the last
+    time. Raises SiteDamaged, OSError."""
+    for child in children:
+        child.site = load_site(child.directory) or NO_SITE
+    if witness:
+        chosen = next((child for child in children if child.site.is_witness), children[-1])
+        chosen.site = Site(witness, is_witness=True)
+    for child, region in zip(
+        (child for child in children if not child.site.is_witness), cycle(regions), strict=False
+    ):
+        child.site = Site(region)
+
+
+def _free_ports(taken: set[int], base: int) -> DevNodePorts:
+    """`base` and the one after it, else those 10, 20 … above. Far below the ports that the system gives to outgoing
+    connections: what is written down today is free tomorrow, too.
+    """
+    for api in range(base, min(base + 10 * 200, 65535), 10):
+        ports = DevNodePorts(api, api + 1)
+        if taken & {ports.api, ports.cluster}:
+            continue
+        if port_is_free(ports.api) and port_is_free(ports.cluster) and port_is_free(ports.cluster, udp=True):
+            return ports
+    raise OSError(f"no free ports on 127.0.0.1 from {base} on")
+
+
+class _NodeEnded(Exception):
+    """A node ended while the cluster was being started."""
+
+
+class DevCluster:
+    """The cluster of one `dev`: starts the nodes, tells of those that end, ends all."""
+
+    def __init__(
+        self,
+        children: Sequence[DevNode],
+        workers: int,
+        options: Sequence[str],
+        *,
+        for_steps: Sequence[str] = (),
+        verbose: bool,
+    ) -> None:
+        """`options`: of every node; `for_steps`: of all but a witness."""
+        self._children = list(children)
+        working = [child.name for child in self._children if not child.site.is_witness]
+        self._workers = set(working[len(working) - workers :])
+        self._for_steps = list(for_steps)
+        self._options = list(options)
+        self._verbose = verbose
+        self._stop = asyncio.Event()
+        self._signals = 0
+        self._survived = 0  # as it was told last
+
+    async def run(self) -> int:
+        """Until Ctrl-C, SIGTERM, or the end of the last node; the exit status."""
+        loop = asyncio.get_running_loop()
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            loop.add_signal_handler(number, self._on_signal)
+        showing = asyncio.create_task(self._show_logs(), name="logs") if self._verbose else None
+        try:
+            return await self._run()
+        finally:
+            await self._stop_all()
+            if showing is not None:
+                showing.cancel()
+                await asyncio.wait({showing})
+                self._show_new_lines()
+
+    def _on_signal(self) -> None:
+        self._signals += 1
+        self._stop.set()
+        if self._signals > 1:
+            for child in self._children:
+                _send_signal(child, signal.SIGKILL)
+
+    async def _run(self) -> int:
+        starting = asyncio.create_task(self._start_all(), name="start")
+        stopping = asyncio.create_task(self._stop.wait(), name="stop")
+        try:
+            await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
+            if not starting.done():
+                return exits.OK
+            try:
+                starting.result()
+            except _NodeEnded as error:
+                err_console().print(Text(f"Error: {error}", style="red"))
+                return exits.CANNOT_START
+            if self._stop.is_set():
+                return exits.OK
+            last = asyncio.create_task(self._wait_all_ended(), name="children")
+            reporting = asyncio.create_task(self._report_fault_tolerance(), name="survival")
+            await asyncio.wait({last, stopping}, return_when=asyncio.FIRST_COMPLETED)
+            ended = last.done()
+            for background in (last, reporting):
+                background.cancel()
+            await asyncio.wait({last, reporting})
+            if ended and not self._stop.is_set():
+                note("no node is left")
+                return exits.CANNOT_START
+            return exits.OK
+        finally:
+            for task in (starting, stopping):
+                task.cancel()
+            await asyncio.wait({starting, stopping})
+
+    # ---- starting
+
+    async def _start_all(self) -> None:
+        founder, *others = self._children
+        note(f"starting {len(self._children)} nodes; logs in {founder.log.parent}/*.log")
+        known = [child for child in self._children if has_identity(child.directory)]
+        for child in known:  # members of an earlier run: none of them may be able to decide anything alone
+            await self._launch(child, token=None)
+        if founder not in known:
+            await self._launch(founder, token=None)
+        with waiting_for(f"{founder.name} to become ready"):
+            await self._wait_until(self._first_node_ready, "the first node is ready")
+        joining = [child for child in others if child not in known]
+        if joining:
+            token = await self._token(len(joining))
+            for child in joining:
+                await self._launch(child, token=token)
+        with waiting_for("all nodes to join the cluster"):
+            await self._wait_until(self._all_up, "all nodes are up")
+        await self._print_next_steps()
+
+    async def _launch(self, child: DevNode, *, token: str | None) -> None:
+        child.directory.mkdir(exist_ok=True)
+        command = self._command(child)
+        environment = {**node_environment(token), "PYTHONUNBUFFERED": "1"}
+        with child.log.open("ab") as log:
+            child.printed = log.tell()
+            child.process = await asyncio.create_subprocess_exec(
+                *command, stdin=asyncio.subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
+                start_new_session=True, preexec_fn=parent_death_hook(),
+            )  # fmt: skip
+        child.watch_task = asyncio.create_task(self._watch(child), name=child.name)
+
+    def _command(self, child: DevNode) -> list[str]:
+        command = [*START_NODE, "--data-dir", str(child.directory)]
+        command += ["--api", child.api, "--cluster", child.cluster, *self._options]
+        command += ["--role", "witness"] if child.site.is_witness else self._for_steps
+        command += ["--region", child.site.region] if child.site.region else []
+        others = [other.cluster for other in self._children if other is not child and other.started]
+        if child is not self._children[0]:
+            command += ["--join", ",".join(others[:3] or [self._children[0].cluster])]
+        if child.name in self._workers:
+            command += ["--role", "worker"]
+        child.started = True
+        return command
+
+    async def _watch(self, child: DevNode) -> None:
+        """Tell of its end, unless that was asked for."""
+        assert child.process is not None
+        status = await child.process.wait()
+        if self._stop.is_set():
+            return
+        child.exit_reported = True
+        how = f"was killed by {signal.Signals(-status).name}" if status < 0 else f"ended with status {status}"
+        left = sum(other.is_running for other in self._children)
+        err_console().print(
+            Text(
+                f"{child.name} {how}; {left} of {len(self._children)} nodes go on. Start it again with:",
+                "yellow",
+            )
+        )
+        note("  " + _command_text(self._command(child)))
+
+    async def _token(self, uses: int) -> str:
+        async with Client(self._children[0].api) as client:
+            made = await client.cluster.create_token(uses=uses, ttl_s=600.0, note="dev")
+        assert made.text is not None
+        return made.text
+
+    async def _wait_until(self, condition: Any, what: str) -> None:
+        """Look again and again. Raises _NodeEnded when a node ends meanwhile, or the time does."""
+        try:
+            async with asyncio.timeout(start_timeout_s):
+                while not await condition():
+                    dead = [child for child in self._children if child.exit_reported]
+                    if dead:
+                        raise _NodeEnded(
+                            f"{dead[0].name} did not start; the end of its log:\n{log_tail(dead[0].log)}"
+                        )
+                    await asyncio.sleep(0.1)
+        except TimeoutError:
+            ends = "\n".join(
+                f"--- {child.name}\n{log_tail(child.log)}" for child in self._children if child.is_running
+            )
+            raise _NodeEnded(
+                f"not after {start_timeout_s:g} s: {what}; the ends of the logs:\n{ends}"
+            ) from None
+
+    async def _first_node_ready(self) -> bool:
+        try:
+            async with Client(self._children[0].api, retry=FAIL_FAST) as client:
+                return (
+                    bool((await client.status()).get("ready"))
+                    and (await client.cluster.view()).leader_id is not None
+                )
+        except ClientError:
+            return False
+
+    async def _all_up(self) -> bool:
+        members = await self._members()
+        ours = {child.cluster for child in self._children if child.is_running}
+        return ours <= {member.address for member in members if member.status == "up"}
+
+    async def _members(self) -> Sequence[Member]:
+        try:
+            async with Client([child.api for child in self._children], retry=FAIL_FAST) as client:
+                return await client.cluster.members()
+        except ClientError:
+            return ()
+
+    async def _print_next_steps(self) -> None:
+        first = self._children[0].api
+        out = out_console()
+        async with Client(first) as client:
+            try:
+                view, members = await client.cluster.view(), await client.cluster.members()
+            except ApiError as error:
+                raise _NodeEnded(error.detail) from None
+        names = {child.cluster: child.name for child in self._children}
+        rows = [
+            (names.get(member.address, ""), member.api_address, *row)
+            for member, row in zip(members, member_rows(members), strict=True)
+        ]
+        table = with_regions(members, ("NODE", "API", *MEMBER_COLUMNS), rows, at=2)
+        out.print(plain_table(*table, width=out.width, drops=("ID", *MEMBER_DROPS[:-2])))
+        self._survived = view.losses_survived
+        voters = min(view.voters_wanted, len(self._children) - len(self._workers))
+        if view.losses_survived <= 0 and voters >= 3:  # nothing is wrong: they have just come
+            out.print("In a few seconds the cluster survives the loss of a node; a line here says when.")
+        else:
+            self._print_survival(view)
+        option = "" if first == "127.0.0.1:7410" else f" --node {first}"
+        out.print("\nTry, in another terminal:")
+        for command in _workflow_to_try():
+            out.print(f"  thaiyyal-node {command}{option if command.startswith('run') else ''}")
+        out.print(f"  thaiyyal-node top{option}")
+        if any(member.region for member in members):
+            out.print(f"  thaiyyal-node regions{option}")
+        victim = self._children[-1]
+        pid = victim.process.pid if victim.process is not None else 0
+        out.print(
+            f"  kill -9 {pid}    # {victim.name}; the others go on: thaiyyal-node members{option}",
+        )
+        out.print("\nCtrl-C ends all nodes.")
+
+    def _print_survival(self, view: Cluster) -> None:
+        first = self._children[0].api
+        line = with_node(fault_tolerance_line(view), None if first == "127.0.0.1:7410" else [first])
+        out_console().print(Text(line, style="green" if view.losses_survived > 0 else "yellow"))
+
+    # ---- while they run, and the end
+
+    async def _report_fault_tolerance(self) -> None:
+        """A line each time that the number of losses changes: new voters take some seconds."""
+        reported = self._survived
+        while True:
+            await asyncio.sleep(1.0)
+            try:
+                async with Client([child.api for child in self._children], retry=FAIL_FAST) as client:
+                    view = await client.cluster.view()
+            except ClientError:
+                continue
+            if view.leader_id is not None and view.losses_survived != reported:
+                reported = view.losses_survived
+                self._print_survival(view)
+
+    async def _wait_all_ended(self) -> None:
+        watching = [child.watch_task for child in self._children if child.watch_task is not None]
+        await asyncio.wait(watching)
+
+    async def _stop_all(self) -> None:
+        """Those that joined first, then the first one; what takes too long is killed."""
+        self._stop.set()
+        if any(child.is_running for child in self._children):
+            note("stopping the nodes")
+        for group in (self._children[1:], self._children[:1]):
+            running = [child for child in group if child.is_running]
+            for child in running:
+                _send_signal(child, signal.SIGTERM)
+            waits = [child.watch_task for child in running if child.watch_task is not None]
+            if waits:
+                await asyncio.wait(waits, timeout=stop_timeout_s)
+            for child in running:
+                if child.is_running:
+                    note(f"{child.name} did not stop within {stop_timeout_s:g} s and is killed")
+                    _send_signal(child, signal.SIGKILL)
+        rest = [child.watch_task for child in self._children if child.watch_task is not None]
+        if rest:
+            await asyncio.wait(rest)
+
+    async def _show_logs(self) -> None:
+        while True:
+            self._show_new_lines()
+            await asyncio.sleep(0.2)
+
+    def _show_new_lines(self) -> None:
+        for child in self._children:
+            with suppress(FileNotFoundError), child.log.open("rb") as log:
+                log.seek(child.printed)
+                *lines, _ = log.read().split(b"\n")
+                for line in lines:
+                    child.printed += len(line) + 1
+                    text = Text.assemble((f"{child.name} ", child.colour), log_line(line))
+                    err_console().print(text)
+
+
+def _workflow_to_try() -> list[str]:
+    """Commands that run one, which has to be written first where there is no checkout."""
+    example = "examples/order.json"
+    written = Path(example).is_file()
+    return [*([] if written else ["examples write order"]), f"run {example}"]
+
+
+def _send_signal(child: DevNode, number: int) -> None:
+    if child.process is not None and child.is_running:
+        with suppress(ProcessLookupError):
+            child.process.send_signal(number)
+
+
+def _command_text(command: Sequence[str]) -> str:
+    import shlex
+
+    typed = " ".join(["thaiyyal-node", "start", *map(shlex.quote, command[len(START_NODE) :])])
+    return typed.replace(" --log-format json", "")  # that is for the files of logs

@@ -1,0 +1,72 @@
+"""Options of `start` about the names of steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+from cli.common.options import DurationParam
+
+if TYPE_CHECKING:
+    from node.cluster.workload_identity_settings import NameSettings
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+_OPTIONS: Final = (
+    click.option(
+        "--identity-issuer",
+        metavar="URL",
+        help="Where others find the keys of steps' tokens, such as https://flows.example.org; one for the cluster "
+        "(docs/features/step_names.md).",
+    ),
+    click.option(
+        "--identity-life",
+        type=DurationParam(),
+        default="5m",
+        show_default=True,
+        help="How long a token or certificate of a step is good; 5m at most.",
+    ),
+    click.option(
+        "--identity-notice",
+        type=DurationParam(days_max=365),
+        default="1d",
+        show_default=True,
+        help="A new key for them is published so long before it signs.",
+    ),
+    click.option(
+        "--identity-key-life",
+        type=DurationParam(),
+        default="30d",
+        show_default=True,
+        help="Then it signs so long; 0: until `access identity rotate`.",
+    ),
+)
+_KEY_LIFE_S_MAX: Final = 3650 * 86_400
+
+
+def identity_options(command: Command) -> Command:
+    """All of them, in the order of the help."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def workload_identity_settings(others: dict[str, Any]) -> NameSettings:
+    """Takes the options out of `others`. Raises click.UsageError."""
+    from node.cluster.workload_identity_settings import NameSettings
+
+    if others["identity_key_life"] > _KEY_LIFE_S_MAX:
+        raise click.UsageError(
+            "--identity-key-life is 3650d at most; 0 keeps a key until it is replaced by command"
+        )
+    try:
+        return NameSettings(
+            issuer=(others.pop("identity_issuer") or "").strip(),
+            life_s=others.pop("identity_life"),
+            notice_s=others.pop("identity_notice"),
+            key_life_s=others.pop("identity_key_life"),
+        )
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None

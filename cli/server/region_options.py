@@ -1,0 +1,109 @@
+"""Options of `start` that say where a node stands: `--region`, `--home`, and what goes with `--role witness`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+
+from cli.common import exits
+from cli.server.settings import precedence
+from node.sites import Site
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+_WORKER_OPTIONS: Final = (
+    *("slots", "slots_min", "slots_max", "resources", "queues", "labels"),
+    *("modules", "runner_user", "secret_stores"),
+)
+"""They promise work that a witness never does. Limits of steps are harmless there: one file may serve all nodes."""
+_SOURCE_SUFFIXES: Final = ("", " (in the environment)", " (in the file of settings)")
+
+
+def read_region(context: click.Context, parameter: click.Parameter, name: str | None) -> str:
+    """For an option that names one; "" when it is not given."""
+    if not name:
+        return ""
+    from node.language.policies.regions import checked_region
+
+    try:
+        return checked_region(name)
+    except ValueError as error:
+        raise click.BadParameter(str(error), context, parameter) from None
+
+
+_OPTIONS: Final = (
+    click.option(
+        "--region",
+        metavar="NAME",
+        callback=read_region,
+        help="Where this node stands, such as eu-west; it keeps that. With three regions any one may be lost "
+        "(docs/regions.md).",
+    ),
+    click.option(
+        "--home",
+        metavar="REGION",
+        callback=read_region,
+        help="The leader stands there when it can. Give all voters the same.  [default: the region with most work]",
+    ),
+)
+
+
+def site_options(command: Command) -> Command:
+    """Both, in the order of the help."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def site_settings(data_dir: Path, options: dict[str, Any]) -> Site:
+    """With what the directory remembers. Takes its own out of `options`, and leaves the role that the cluster knows a
+    witness by. Raises click.UsageError, exits.Stop."""
+    from node.site_file import SiteDamaged, SiteRefused, load_site, resolve_site
+
+    explicit = _explicit_options()
+    requested = Site(options.pop("region"), options["role"] == "witness", options.pop("home"))
+    try:
+        known = load_site(data_dir)
+        if known is not None and "role" not in explicit:
+            requested = requested._replace(is_witness=known.is_witness)
+        site = resolve_site(data_dir, requested)
+    except SiteRefused as error:
+        raise exits.Stop(error.message, exits.USAGE) from None
+    except SiteDamaged as error:
+        raise exits.Stop(error.message, exits.DATA_UNUSABLE) from None
+    except OSError as error:
+        text = f"the data directory cannot be used: {error.filename}: {error.strerror or error}"
+        raise exits.Stop(text, exits.USAGE) from None
+    if site.home and not site.region:
+        raise click.UsageError("--home goes with --region NAME, the region in which this node stands")
+    if site.is_witness:
+        _check_witness(site, explicit, joins=known is not None or bool(options["join"]))
+        options["role"] = "voter"
+    return site
+
+
+def _explicit_options() -> dict[str, str]:
+    """Options that are given, by the name of their parameter: each as it is called, with where it stands."""
+    context = click.get_current_context()
+    explicit = {}
+    for option in context.command.params:
+        name = str(option.name)
+        source = precedence(context, name)
+        if source < len(_SOURCE_SUFFIXES):
+            explicit[name] = option.opts[0] + _SOURCE_SUFFIXES[source]
+    return explicit
+
+
+def _check_witness(site: Site, explicit: Mapping[str, str], *, joins: bool) -> None:
+    if not site.region:
+        raise click.UsageError("--role witness needs --region NAME: it is the vote of a third region")
+    if not joins:
+        raise click.UsageError(
+            "the first start with --role witness needs --join HOST:PORT: a witness does not lead, so it founds no "
+            "cluster"
+        )
+    if needless := [explicit[name] for name in _WORKER_OPTIONS if name in explicit]:
+        raise click.UsageError(f"a witness runs no steps: leave out {', '.join(needless)}")

@@ -1,0 +1,81 @@
+"""What a running node takes of its settings when they are read again (SIGHUP): the log's level and form."""
+
+from __future__ import annotations
+
+import difflib
+import logging
+import os
+from collections.abc import Mapping
+from typing import Final
+
+import click
+
+from cli.server.settings import ConfiguredCommand, arguments_of, settings_of, variable_of
+
+log = logging.getLogger(__name__)
+
+RELOADABLE_SETTINGS: Final = ("log_format", "log_level")
+"""Settings that a running node takes; all others are those of its start."""
+
+
+class SettingsReloader:
+    """Called for each SIGHUP; says in the log what has changed, and what of it needs a restart."""
+
+    def __init__(self, started: click.Context) -> None:
+        self._command = started.command
+        self._arguments = arguments_of(started)
+        self._before = {each.key: each.value for each in settings_of(started)}
+
+    def __call__(self) -> None:
+        """Read the file and the variables again, with the flags of the start."""
+        from node.telemetry.logs import configure_logs
+
+        try:
+            context = self._command.make_context("start", list(self._arguments))
+        except (click.ClickException, OSError) as error:  # OSError: the current directory is gone
+            reason = error.format_message() if isinstance(error, click.ClickException) else str(error)
+            log.error(
+                "the settings cannot be read again; those from before go on",
+                extra={"event": "node.reload_refused", "reason": reason},
+            )
+            return
+        now = {each.key: each.value for each in settings_of(context)}
+        changed = [key for key, value in now.items() if value != self._before[key]]
+        configure_logs(form=context.params["log_format"], level=context.params["log_level"])
+        for key in RELOADABLE_SETTINGS:
+            self._before[key] = now[key]
+        log.info(
+            "the settings were read again",
+            extra={
+                "event": "node.reloaded",
+                "changed": [key for key in changed if key in RELOADABLE_SETTINGS],
+                "need_a_restart": [key for key in changed if key not in RELOADABLE_SETTINGS],
+            },
+        )
+
+
+def log_setting_sources(context: click.Context) -> None:
+    """In the log of a start: which settings are not from its command line."""
+    assert isinstance(context.command, ConfiguredCommand)
+    flags = tuple(option.opts[0] for option in context.command.settings().values())
+    elsewhere = {
+        each.key: each.origin for each in settings_of(context) if each.origin not in ("default", *flags)
+    }
+    if elsewhere:
+        log.info("settings were read", extra={"event": "node.configured", "origins": elsewhere})
+    warn_of_unknown_variables(context.command, os.environ)
+
+
+def warn_of_unknown_variables(command: ConfiguredCommand, environment: Mapping[str, str]) -> None:
+    """A mistyped variable would be passed over in silence; others that begin alike belong to others."""
+    known = [variable_of(key) for key in command.settings()]
+    names = [name.removeprefix("THAIYYAL_") for name in known]
+    for name in sorted(environment):
+        if not name.startswith("THAIYYAL_") or name in known:
+            continue
+        near = difflib.get_close_matches(name.removeprefix("THAIYYAL_"), names, n=1, cutoff=0.85)
+        if near:
+            log.warning(
+                "a variable in the environment is no setting",
+                extra={"event": "node.variable_unknown", "variable": name, "meant": f"THAIYYAL_{near[0]}"},
+            )

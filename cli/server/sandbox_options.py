@@ -1,0 +1,97 @@
+"""The options of `start` about what is behind walls (docs/features/walls.md)."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from cli.server.settings import default_config_paths
+
+if TYPE_CHECKING:
+    from node.worker.settings import WorkerSettings
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+
+def _readable(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    from node.worker.sandbox.view import why_not_mountable
+
+    paths = tuple(map(os.path.abspath, values))
+    for path in paths:
+        if problem := why_not_mountable(path):
+            raise click.BadParameter(problem, context, parameter)
+    return paths
+
+
+def _writable(context: click.Context, parameter: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    from node.worker.sandbox.folders import fixed_part
+
+    offers = tuple(map(os.path.abspath, values))
+    for offer in offers:
+        if not os.path.isdir(fixed_part(offer)):
+            raise click.BadParameter(
+                f"there is no folder {fixed_part(offer)}: make it first", context, parameter
+            )
+    return offers
+
+
+def sandbox_options(command: _F) -> _F:
+    """Adds them."""
+    options = [
+        click.option(
+            "--wall-read",
+            metavar="PATH",
+            multiple=True,
+            callback=_readable,
+            help="A file or folder that steps behind walls may read, beside the system, Python and the modules "
+            "(docs/features/walls.md).",
+        ),
+        click.option(
+            "--wall-write",
+            metavar="FOLDER",
+            multiple=True,
+            callback=_writable,
+            help="Access rules may let steps write to this folder and below it; {tenant} stands for the step's tenant.",
+        ),
+        click.option(
+            "--walled-runners-max",
+            metavar="N",
+            type=click.IntRange(1, 4096),
+            help="Runners behind walls at once, each for one set of rights.  [default: 4 for each slot, 16 at least]",
+        ),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def with_sandbox_settings(worker: WorkerSettings, options: Mapping[str, Any]) -> WorkerSettings:
+    """`options`: all of `start`. Every file that the node is given is hidden, whichever option names it; but a CA is
+    no secret, and may be the system's own bundle."""
+    values = [value for name, value in options.items() if not name.endswith("_ca")]
+    given = [each for value in values for each in (value if isinstance(value, tuple) else (value,))]
+    files = [each for each in given if isinstance(each, Path)] + default_config_paths(os.environ)
+    files += _files_in(options["master_key_command"] or "")
+    if credentials := os.environ.get("CREDENTIALS_DIRECTORY"):  # of systemd
+        files.append(Path(credentials))
+    return replace(
+        worker,
+        hidden=(*worker.hidden, *map(os.path.abspath, files)),
+        wall_read=options["wall_read"],
+        wall_write=options["wall_write"],
+        walled_runners_max=options["walled_runners_max"] or 0,
+    )
+
+
+def _files_in(command: str) -> list[Path]:
+    """Also as `--from=FILE`, or in a line for a shell. Not installed programs: one may be the steps' own Python."""
+    words = [part for word in shlex.split(command) for part in (word, *re.split(r"[\s=<|;&()'\"]", word))]
+    files = [Path(word) for word in dict.fromkeys(words) if os.path.isfile(word)]
+    return [each for each in files if not (each.parent.name in ("bin", "sbin") and os.access(each, os.X_OK))]

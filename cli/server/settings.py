@@ -1,0 +1,197 @@
+"""A command whose options are also settings: of a flag, a variable, a file and a default, the first one counts.
+
+click does the choosing (its `envvar` and `default_map`); this adds the file, names the place in what is refused, and
+tells where each value is from.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+import click
+from click.core import ParameterSource
+
+from cli.server.config_file import ConfigFile, ConfigInvalid, key_of, read_config_file
+
+CONFIG_VARIABLE: Final = "THAIYYAL_CONFIG"
+NO_FILE: Final = os.devnull
+SYSTEM_FILE: Final = Path("/etc/thaiyyal-node/config.toml")
+_FILE: Final = "thaiyyal.config_file"
+_ARGUMENTS: Final = "thaiyyal.arguments"
+_PASSWORD: Final = re.compile(r"(?<=://)[^/@\s]+(?=@)")
+
+
+@dataclass(frozen=True, slots=True)
+class ResolvedSetting:
+    """One, as it was written. `origin`: `--slots`, `THAIYYAL_SLOTS`, `/etc/thaiyyal-node/config.toml:4`, `default`."""
+
+    key: str
+    value: Any
+    origin: str
+
+
+def default_config_paths(environment: Mapping[str, str]) -> list[Path]:
+    """Where a file is looked for that nobody names; the first that exists counts."""
+    own = environment.get("XDG_CONFIG_HOME") or str(Path(environment.get("HOME") or "/", ".config"))
+    return [Path(own, "thaiyyal-node", "config.toml"), SYSTEM_FILE]
+
+
+def _read_file(context: click.Context, parameter: click.Parameter, path: Path | None) -> Path | None:
+    """Before all others are looked at, so that it can have their values."""
+    if context.resilient_parsing:  # completion, which needs no values
+        return None
+    if path is None:
+        path = next(
+            (location for location in default_config_paths(os.environ) if os.path.lexists(location)), None
+        )
+    if path is None or str(path) == NO_FILE:
+        return None
+    assert isinstance(context.command, ConfiguredCommand)
+    options = context.command.settings()
+    found = read_config_file(path.absolute(), options)
+    context.meta[_FILE] = found
+    context.default_map = {str(options[key].name): value for key, value in found.values.items()}
+    return path
+
+
+config_option: Final = click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    envvar=CONFIG_VARIABLE,
+    is_eager=True,
+    callback=_read_file,
+    help="Settings as TOML; every option here can stand in it, or in the environment (docs/configuration.md).  "
+    f"[default: the first of ~/.config/thaiyyal-node/config.toml and {SYSTEM_FILE} that exists]",
+)
+
+
+class ConfiguredCommand(click.Command):
+    """With `config_option` among its options; the help shows them in sections."""
+
+    sections: ClassVar[Mapping[str, str]] = {}
+    """Title of each section by the name of its first option."""
+
+    def __init__(self, *arguments: Any, **others: Any) -> None:
+        super().__init__(*arguments, **others)
+        for key, option in self.settings().items():
+            option.envvar = option.envvar or variable_of(key)
+
+    def settings(self) -> dict[str, click.Option]:
+        """By key, in the order of the help."""
+        return {
+            key_of(option): option
+            for option in self.params
+            if isinstance(option, click.Option) and option.name != "config"
+        }
+
+    def in_sections(self, context: click.Context) -> dict[str, list[click.Parameter]]:
+        """In the order in which they are declared; --help is in the first section."""
+        found: dict[str, list[click.Parameter]] = {}
+        *options, help_option = self.get_params(context)
+        for option in options:
+            if option.name in self.sections:
+                rows = found.setdefault(self.sections[option.name], [])
+            rows.append(option)
+        next(iter(found.values())).append(help_option)
+        return found
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """In sections."""
+        for title, options in self.in_sections(ctx).items():
+            with formatter.section(title):
+                formatter.write_dl([row for option in options if (row := option.get_help_record(ctx))])
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """As click; a value that is refused is shown with the place that it is from."""
+        ctx.meta[_ARGUMENTS] = list(args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.BadParameter as error:
+            for key, option in self.settings().items():
+                location = _origin(ctx, option)
+                if option is error.param and location not in ("default", option.opts[0]):
+                    raise ConfigInvalid(f"{location}: `{key}`: {error.message}") from None
+            raise
+
+
+def variable_of(key: str) -> str:
+    """`THAIYYAL_DATA_DIR` of `data_dir`. By custom `THAIYYAL_HOME` is where a program is installed: it is not read."""
+    return "THAIYYAL_HOME_REGION" if key == "home" else f"THAIYYAL_{key.upper()}"
+
+
+def arguments_of(context: click.Context) -> list[str]:
+    """What the command was called with."""
+    found: list[str] = context.meta[_ARGUMENTS]
+    return list(found)
+
+
+def command_line_options(context: click.Context) -> tuple[tuple[str, tuple[str, ...]], ...]:
+    """What stood on the command line, each option with its value; () for a flag. Of a secret its name stands there."""
+    known = {
+        name: option
+        for option in context.command.params
+        if isinstance(option, click.Option)
+        for name in (*option.opts, *option.secondary_opts)
+    }
+    found: list[tuple[str, tuple[str, ...]]] = []
+    words = iter(arguments_of(context))
+    for word in words:
+        name, equals, value = word.partition("=")
+        option = known.get(name)
+        if option is None:
+            continue
+        values = () if option.is_flag else (value if equals else next(words, ""),)
+        hidden = (str(option.name).upper(),) if option.hide_input else None
+        found.append((name, hidden or tuple(_PASSWORD.sub("…", value) for value in values)))
+    return tuple(found)
+
+
+def file_of(context: click.Context) -> ConfigFile | None:
+    """What was read, if anything was."""
+    return context.meta.get(_FILE)
+
+
+def settings_of(context: click.Context) -> Iterator[ResolvedSetting]:
+    """All of a parsed command, as they were written; secrets are hidden."""
+    command = context.command
+    assert isinstance(command, ConfiguredCommand)
+    given, _, _ = command.make_parser(context).parse_args(arguments_of(context))
+    for key, option in command.settings().items():
+        value, _ = option.consume_value(context, given)
+        yield ResolvedSetting(key, _display_value(option, value), _origin(context, option))
+
+
+def _display_value(option: click.Option, value: Any) -> Any:
+    """true or false, a text, a list of texts, or None."""
+    if isinstance(value, tuple | list):
+        return [_display_value(option, each) for each in value]
+    if isinstance(value, bool):
+        return value
+    if value == "" or not isinstance(value, str | int | float | Path):  # click has words of its own for none
+        return None
+    return "(hidden)" if option.hide_input else _PASSWORD.sub("…", str(value))
+
+
+def _origin(context: click.Context, option: click.Option) -> str:
+    source = context.get_parameter_source(str(option.name))
+    if source is ParameterSource.COMMANDLINE:
+        return option.opts[0]
+    if source is ParameterSource.ENVIRONMENT:
+        return str(option.envvar)
+    file = file_of(context)
+    if source is ParameterSource.DEFAULT_MAP and file is not None:
+        return file.location(key_of(option))
+    return "default"
+
+
+def precedence(context: click.Context, name: str) -> int:
+    """Of the parameter `name`: 0 a flag, 1 a variable, 2 the file, 3 nothing was said."""
+    order = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT, ParameterSource.DEFAULT_MAP)
+    source = context.get_parameter_source(name)
+    return order.index(source) if source in order else len(order)

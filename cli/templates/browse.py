@@ -1,0 +1,161 @@
+"""`templates search` and `templates show`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+
+import click
+
+from cli.common import exits
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import json_text, note, one_line, print_json, print_table, strip_control_chars, value_text
+from thaiyyal.api.templates.calls import JsonObject
+
+template_argument = click.argument("name", metavar="[CATALOGUE/]TEMPLATE")
+
+
+@click.command("search")
+@click.argument("words", nargs=-1)
+@click.option("--ready", is_flag=True, help="Only what your connections and packages allow.")
+@click.option("--system", help="Only those for this system: postgres, mail, http, …")
+@click.option("--tag", help="Only those with this tag.")
+@click.option("--catalogue", help="Only those of this catalogue.")
+@click.option("--limit", type=click.IntRange(1, 100), default=50, show_default=True)
+@click.option("--cursor", help="Continue a list; the page before printed it.")
+@node_option
+@json_option
+def search_command(
+    words: tuple[str, ...],
+    ready: bool,
+    system: str | None,
+    tag: str | None,
+    catalogue: str | None,
+    limit: int,
+    cursor: str | None,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Find templates by words, the best first; without words, all."""
+    page = call_node(
+        addresses,
+        lambda client: client.templates.search(
+            " ".join(words),
+            ready=ready,
+            system=system,
+            tag=tag,
+            catalogue=catalogue,
+            limit=limit,
+            cursor=cursor,
+        ),
+    )
+    if as_json:
+        print_json(page)
+        return
+    cards = page["templates"]
+    if not cards:
+        fewer = "leave out --ready, as `use` makes what lacks" if ready else "try other words, or fewer"
+        note(f"no template fits; {fewer}")
+        return
+    rows = [
+        (
+            short_name(each),
+            f"withdrawn: {each['withdrawn']}" if each["withdrawn"] else each["title"],
+            ", ".join(each["needs"]["systems"]),
+        )
+        for each in cards
+    ]
+    print_table(("TEMPLATE", "TITLE", "SYSTEMS"), rows, drops=("SYSTEMS",), whole=("TEMPLATE",))
+    if page["partial"]:
+        note("none has all of these words; these have some")
+    if page["next_cursor"]:
+        note(f"more: {repeat_command_with('--cursor', page['next_cursor'])}")
+    note(f"try one: thaiyyal-node templates try {rows[0][0]}")
+
+
+@click.command("show")
+@template_argument
+@click.option(
+    "--file", metavar="NAME", help="Print only this: workflow.json, README.md, samples/NAME.json, NAME.py."
+)
+@node_option
+@json_option
+def show_command(name: str, file: str | None, addresses: list[str], as_json: bool) -> None:
+    """Show what a template does, asks and needs."""
+    template = fetch_template(addresses, name)
+    if file is not None:
+        _print_file(template, file)
+    elif as_json:
+        print_json(template)
+    else:
+        for line in _summary_lines(template):
+            click.echo(one_line(line))
+        if readme := template["readme"].strip():
+            click.echo(f"\n{strip_control_chars(readme)}")
+        if not template["withdrawn"]:
+            note(f"\ntake it: thaiyyal-node templates use {short_name(template)}")
+
+
+def fetch_template(addresses: list[str], name: str) -> JsonObject:
+    """With its workflow, parameters and samples."""
+    if not name or name.endswith("/") or name.count("/") > 1:
+        raise click.UsageError(
+            "a template is NAME or CATALOGUE/NAME; `thaiyyal-node templates search` lists them"
+        )
+    return call_node(addresses, lambda client: client.templates.get(name))
+
+
+def full_name(template: JsonObject) -> str:
+    """Which no other catalogue has."""
+    return f"{template['catalogue']}/{template['name']}"
+
+
+def short_name(template: JsonObject) -> str:
+    """As people type it."""
+    return str(template["name"]) if template["catalogue"] == "built-in" else full_name(template)
+
+
+def _summary_lines(template: JsonObject) -> Iterator[str]:
+    yield f"{full_name(template)} {template['version']}: {template['title']}"
+    if template["withdrawn"]:
+        yield f"withdrawn: {template['withdrawn']}"
+    needs, signer = template["needs"], template["signer"]
+    facts = {
+        "does": [template["description"]],
+        "signed by": [f"{signer['fingerprint']} {signer['comment']}"] if signer else [],
+        "licence": [template["licence"]],
+        "tags": template["tags"],
+        "connections": [
+            f"{each['name']} ({each['type'] or 'of its package'})" for each in needs["connections"]
+        ]
+        + [f"{each} (http)" for each in needs["clients"]],
+        "packages": needs["packages"],
+        "secrets": needs["secrets"],
+        "Python steps": needs["python"],
+        "workflows": needs["workflows"],
+        "started by": [json_text(template["schedule"])] if template["schedule"] else [],
+        "samples": list(template["samples"]),
+    }
+    yield from (f"  {what + ':':14}{', '.join(values)}" for what, values in facts.items() if any(values))
+    for each in template["parameters"]:
+        value = (
+            "required" if each["required"] else value_text(each["default"]) if "default" in each else "none"
+        )
+        yield f"  -p {each['name']}=…  {each['title']} [{value}] {each['description']}".rstrip()
+
+
+def _print_file(template: JsonObject, file: str) -> None:
+    files = {
+        "workflow.json": template["workflow"],
+        "README.md": template["readme"],
+        **{f"samples/{name}.json": sample for name, sample in template["samples"].items()},
+        **template["python"],
+    }
+    if file not in files:
+        raise exits.Stop(one_line(f"it has no file {file}; it has {', '.join(files)}"), exits.USAGE)
+    if isinstance(content := files[file], str):
+        click.echo(strip_control_chars(content) if sys.stdout.isatty() else content, nl=False)
+    else:
+        print_json(content)

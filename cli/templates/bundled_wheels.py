@@ -1,0 +1,90 @@
+"""The wheels of the project's own step packages, which are on no index, put together from the sources that come with
+this program. That needs no build tool and no network, and the sources are far smaller than the wheels: these repeat
+what they share.
+
+It reads of a pyproject.toml what those in packages/ have; a test holds the result against hatchling's.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import posixpath
+import tomllib
+import zipfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from node.features.templates.format.requirements import FIRST_PARTY_PREFIX
+
+_ROOT: Final = Path(__file__).parents[2]
+# In a wheel they lie here (pyproject.toml), in a checkout at the top.
+_SOURCE_FOLDERS: Final = (Path(__file__).parent / "own_packages", _ROOT / "packages")
+_FIXED_TIMESTAMP: Final = (2020, 2, 2, 0, 0, 0)  # the same sources give the same bytes
+_WHEEL: Final = "Wheel-Version: 1.0\nGenerator: thaiyyal-node\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+
+
+def build_bundled_wheel(package: str, folder: Path) -> Path | None:
+    """`package`: NAME or NAME==VERSION. None: no such one comes with this program. Raises OSError."""
+    name, _, version = package.partition("==")
+    files = (file for place in _SOURCE_FOLDERS for file in sorted(place.glob("*/pyproject.toml")))
+    file = next((each for each in files if FIRST_PARTY_PREFIX + each.parent.name == name), None)
+    if file is None:
+        return None
+    settings = tomllib.loads(file.read_text("utf-8"))
+    project = settings["project"]
+    if version not in ("", project["version"]):
+        return None
+    stem = f"{name.replace('-', '_')}-{project['version']}"
+    members = dict(sorted(_sources(file.parent, settings["tool"]["hatch"]["build"]["targets"]["wheel"])))
+    members |= {
+        f"{stem}.dist-info/{each}": text.encode()
+        for each, text in _dist_info_files(project, file.parent).items()
+    }
+    record = f"{stem}.dist-info/RECORD"
+    members[record] = "".join([*map(_record_line, members.items()), f"{record},,\n"]).encode()
+    wheel = folder / f"{stem}-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        for path, content in members.items():
+            member = zipfile.ZipInfo(path, _FIXED_TIMESTAMP)
+            member.external_attr = 0o100644 << 16
+            archive.writestr(member, content, zipfile.ZIP_DEFLATED)
+    return wheel
+
+
+def _sources(home: Path, target: dict[str, Any]) -> Iterator[tuple[str, bytes]]:
+    for source, place in (
+        {each: each for each in target["packages"]} | target.get("force-include", {})
+    ).items():
+        within = posixpath.normpath(f"{home.name}/{source}")
+        folder = _ROOT / within.removeprefix("../") if within.startswith("../") else home.parent / within
+        for file in folder.rglob("*"):
+            if file.is_file() and "__pycache__" not in file.relative_to(folder).parts:
+                yield f"{place}/{file.relative_to(folder).as_posix()}", file.read_bytes()
+
+
+def _dist_info_files(project: dict[str, Any], home: Path) -> dict[str, str]:
+    fields = [
+        ("Metadata-Version", "2.4"),
+        ("Name", project["name"]),
+        ("Version", project["version"]),
+        ("Summary", project["description"]),
+        ("License-Expression", project["license"]),
+        ("Requires-Python", project["requires-python"]),
+        *(("Requires-Dist", each) for each in project["dependencies"]),
+        ("Description-Content-Type", "text/markdown"),
+    ]
+    head = "".join(f"{name}: {value}\n" for name, value in fields)
+    groups = [
+        f"[{group}]\n" + "".join(f"{name} = {module}\n" for name, module in sorted(points.items()))
+        for group, points in sorted(project["entry-points"].items())
+    ]
+    readme = (home / project["readme"]).read_text("utf-8")
+    return {"METADATA": f"{head}\n{readme}", "WHEEL": _WHEEL, "entry_points.txt": "\n".join(groups)}
+
+
+def _record_line(member: tuple[str, bytes]) -> str:
+    path, content = member
+    digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
+    return f"{path},sha256={digest},{len(content)}\n"

@@ -1,0 +1,250 @@
+"""`templates check`."""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import os
+import shlex
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+import msgspec
+from click.core import ParameterSource
+
+from cli.common import exits
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.ui.output import note, one_line, print_json
+from thaiyyal.api.templates.calls import JsonObject
+from thaiyyal.client import ApiError
+
+if TYPE_CHECKING:
+    from node.features.editor.test_runs.planning.verdicts import SampleVerdict
+    from node.features.templates.format.publishing.checks import TemplateFinding
+    from node.features.templates.format.template import Tree
+
+_SHOWN_MAX: Final = 200
+_HIDDEN_FILES_MAX: Final = 100
+_PART_CHARS: Final = 200_000  # of one call, whose body has to fit also when each character is an escape
+_PART_TEXTS: Final = 10_000
+_OVERLAP_CHARS: Final = 70_000  # more than a secret has
+_IGNORED_NAMES: Final = frozenset({".git", ".DS_Store", "__pycache__"})
+
+
+@click.command("check")
+@click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.option(
+    "--vault", is_flag=True, help="Have a node look for its secrets in it, too; --node says the same."
+)
+@node_option
+@json_option
+def check_command(folder: Path, vault: bool, addresses: list[str], as_json: bool) -> None:
+    """Say what keeps a template, or a whole catalogue, from being published. Needs no node.
+
+    Secrets, inner addresses, people's mail addresses, unused parameters, a missing licence, failing samples, branches
+    that no sample takes, an index that is out of date. Exit status 1 when there is any. A false alarm goes under
+    `allowed` in template.json.
+    """
+    require_detect_secrets()
+    from node.features.templates.format.index import CatalogueRefused
+    from node.features.templates.format.publishing.checks import TemplateFinding, check_template
+
+    scanner = NodeVaultScanner(addresses) if vault or is_node_named() else None
+    root = folder
+    findings: list[TemplateFinding] = []
+    templates: dict[str, dict[str, bytes]] = {}
+    try:
+        if any((folder / filename).exists() for filename in ("template.json", "workflow.json")):
+            root, templates = _read_template_folder(folder)
+        else:
+            templates, findings = _read_catalogue_folder(folder)
+        for name, files in templates.items():
+            findings += check_template(name, files | hidden_files(root / name), run_sample_quietly, scanner)
+    except CatalogueRefused as error:
+        findings.append(TemplateFinding("invalid", "", 1, "", str(error)))
+    except OSError as error:
+        raise exits.Stop(one_line(f"{error.filename or folder}: {error.strerror}"), exits.NOT_OK) from None
+    blocking = [each for each in findings if not each.allowed]
+    if as_json:
+        listed = [msgspec.structs.asdict(each) | {"file": str(root / each.file)} for each in findings]
+        report = {"passed": not blocking, "templates": [*templates], "findings": listed}
+        print_json(report | {"vault": scanner and {"passed_over": scanner.skipped}})
+    else:
+        print_findings(root, findings)
+        count = f"{len(templates)} template{'s' * (len(templates) != 1)}"
+        note(f"{count}: {len(blocking)} to mend" if blocking else f"{count}: passed")
+        if scanner is not None:
+            scanner.report_skipped()
+        if any(each.kind in ("secret", "address", "mail", "branch") for each in blocking):
+            form = '[{"value": "…", "why": "…"}, {"branch": "STEP:PORT", "why": "…"}]'
+            note(f'a false alarm goes into template.json: "allowed": {form}')
+    if blocking:
+        raise SystemExit(exits.NOT_OK)
+
+
+class NodeVaultScanner:
+    """That of a node, which tells where texts have its values. `passed_over`: those that it does not look for."""
+
+    def __init__(self, addresses: list[str]) -> None:
+        self._addresses = addresses
+        self.skipped = 0
+
+    def __call__(self, texts: Sequence[str]) -> dict[str, list[tuple[str, str]]]:
+        """See `Known`. Ends the command where the caller may not ask."""
+        known: dict[str, list[tuple[str, str]]] = {}
+        for batch in _batches(texts):
+            response = self._find_secrets([part for _, part in batch])
+            if response["more"]:
+                raise exits.Stop("values of the vault stand in over 1,000 texts: take them out", exits.NOT_OK)
+            self.skipped = response["passed_over"]
+            for each in response["found"]:
+                text, part = batch[each["text"]]
+                what = "the secret" if each["kind"] == "secret" else "a secret field of the connection"
+                known.setdefault(text, []).append(
+                    (part[each["start"] : each["end"]], f"{what} {each['name']}")
+                )
+        return known
+
+    def report_skipped(self) -> None:
+        """What it has not looked for."""
+        if self.skipped:
+            note(
+                f"not looked for: {self.skipped} secrets or connections that are linked, not yours to set, "
+                "or short (under 16 characters; for an admin under 6)"
+            )
+
+    def _find_secrets(self, texts: list[str]) -> JsonObject:
+        try:
+            return call_node(self._addresses, lambda client: client.templates.find_secrets(texts))
+        except ApiError as refusal:
+            if refusal.status == 403:
+                refusal.what_to_do = (
+                    "Only who may set secrets has the vault asked; `publish --no-vault` goes without."
+                )
+            raise
+
+
+def require_detect_secrets() -> None:
+    """Ends the command without them: nothing passes unseen."""
+    if find_spec("detect_secrets") is None:
+        how = "thaiyyal-node python -m pip install 'thaiyyal-node[publish]'"
+        raise exits.Stop(
+            f"secrets are looked for by detect-secrets, which is not installed: {how}", exits.NOT_OK
+        )
+
+
+def is_node_named() -> bool:
+    """On the command line; the environment of a catalogue's CI may name one for other things."""
+    return click.get_current_context().get_parameter_source("addresses") is ParameterSource.COMMANDLINE
+
+
+def run_sample_quietly(workflow: Tree, sample: Tree) -> SampleVerdict:
+    """In this process, and silently: a `log` step may say a secret. Raises LoadError."""
+    from node.features.editor.test_runs.sample_runs.local import run_sample
+
+    logger = logging.getLogger("workflow.step")
+    was, logger.disabled = logger.disabled, True
+    try:
+        return run_sample(workflow, sample)
+    finally:
+        logger.disabled = was
+
+
+def print_findings(root: Path, findings: Sequence[TemplateFinding]) -> None:
+    """A line each, as editors and CI read them."""
+    for each in findings[:_SHOWN_MAX]:
+        text = f"allowed: {each.message} ({each.allowed})" if each.allowed else each.message
+        click.echo(one_line(f"{root / each.file}:{each.line}: {each.place}{': ' * bool(each.place)}{text}"))
+    if len(findings) > _SHOWN_MAX:
+        note(f"{len(findings) - _SHOWN_MAX} more")
+
+
+def hidden_files(template: Path) -> dict[str, bytes]:
+    """Those whose names begin with a dot, such as `.env`: no node takes them, but Git and a web server hand them on.
+    Raises CatalogueRefused, OSError."""
+    from node.features.templates.folder import read_file
+    from node.features.templates.format.index import CatalogueRefused
+
+    paths = []
+    for place, folders, files in os.walk(template):
+        folders[:] = sorted(set(folders) - _IGNORED_NAMES)
+        inner = (Path(place, each).relative_to(template).as_posix() for each in set(files) - _IGNORED_NAMES)
+        paths += [each for each in inner if "/." in f"/{each}"]
+        if len(paths) > _HIDDEN_FILES_MAX:
+            raise CatalogueRefused(
+                f"{template.name} has over {_HIDDEN_FILES_MAX} hidden files: take them away"
+            )
+    return {path: read_file(template.parent, f"{template.name}/{path}") for path in paths}
+
+
+def _read_template_folder(folder: Path) -> tuple[Path, dict[str, dict[str, bytes]]]:
+    from node.features.templates.folder import read_template_files
+
+    if folder.name in ("", "..") or folder.is_symlink():
+        folder = folder.resolve()
+    return folder.parent, {folder.name: read_template_files(folder.parent, folder.name)}
+
+
+def _read_catalogue_folder(folder: Path) -> tuple[dict[str, dict[str, bytes]], list[TemplateFinding]]:
+    from node.features.templates.folder import read_catalogue_files
+    from node.features.templates.format.index import INDEX, CatalogueRefused, is_package_file
+    from node.features.templates.format.publishing.checks import TemplateFinding
+
+    templates: dict[str, dict[str, bytes]] = {}
+    digests = {}
+    for path, content in read_catalogue_files(folder):
+        digests[path] = hashlib.sha256(content).hexdigest()
+        if not is_package_file(path):
+            name, _, inner = path.partition("/")
+            templates.setdefault(name, {})[inner] = content
+    if not templates:
+        raise CatalogueRefused("it has no template: each is a folder with workflow.json and template.json")
+    if not os.path.lexists(folder / INDEX):
+        return templates, []
+    return templates, [TemplateFinding("index", INDEX, *each) for each in _index_problems(folder, digests)]
+
+
+def _index_problems(folder: Path, digests: Mapping[str, str]) -> Iterator[tuple[int, str, str]]:
+    """(line, place, message)."""
+    from node.features.templates.folder import read_file
+    from node.features.templates.format.index import INDEX, CatalogueRefused, check_not_expired, read_index
+    from node.features.templates.format.publishing.fragments import extract_fragments
+
+    content = read_file(folder, INDEX)
+    try:
+        index = read_index(content)
+    except CatalogueRefused as error:
+        yield 1, "", str(error)
+        return
+    faults: dict[tuple[str, ...], str] = {}
+    try:
+        check_not_expired(index, time.time())
+    except CatalogueRefused as error:
+        faults["expires",] = str(error)
+    rebuild_command = f"thaiyyal-node catalogues seal {shlex.quote(str(folder))}"
+    for path in sorted(digests.keys() | index.files.keys()):
+        if digests.get(path) != index.files.get(path):
+            how = "is gone" if path not in digests else "has changed" if path in index.files else "is new"
+            faults["files", path] = f"the index is out of date, this file {how}: {rebuild_command}"
+    lines = {piece.path: piece.line for piece in extract_fragments(INDEX, content)} if faults else {}
+    yield from ((lines.get(place, 1), place[-1], text) for place, text in faults.items())
+
+
+def _batches(texts: Sequence[str]) -> Iterator[list[tuple[str, str]]]:
+    """(text, a part of it)."""
+    batch: list[tuple[str, str]] = []
+    size = 0
+    for text in texts:
+        for start in range(0, max(len(text) - _OVERLAP_CHARS, 1), _PART_CHARS - _OVERLAP_CHARS):
+            part = text[start : start + _PART_CHARS].encode(errors="replace").decode()
+            if size + len(part) > _PART_CHARS or len(batch) == _PART_TEXTS:
+                yield batch
+                batch, size = [], 0
+            batch.append((text, part))
+            size += len(part)
+    yield batch

@@ -1,0 +1,113 @@
+"""What a workflow needs and the cluster lacks: made with the person at a terminal, or told."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+
+import click
+
+from cli.common.node_calls import call_node
+from cli.templates.browse import short_name
+from cli.templates.connections import prompt_new_connection
+from cli.templates.packages import add_packages, add_packages_hint, describe_package_source, is_cluster_admin
+from cli.ui.output import note, one_line
+from thaiyyal import Client
+from thaiyyal.api.templates.calls import JsonObject
+from thaiyyal.client import ApiError
+
+
+def install_missing_packages(
+    addresses: list[str], template: JsonObject, missing: Sequence[JsonObject], *, interactive: bool, add: bool
+) -> bool:
+    """Whether none lacks afterwards. `add`: without being asked."""
+    names = [each["name"] for each in missing if each["kind"] == "package"]
+    if not names:
+        return True
+    if not (add or interactive) or not is_cluster_admin(addresses):
+        return False
+    if not add:
+        sources = ", ".join(describe_package_source(template, each) for each in names)
+        note(one_line(f"It needs {sources}: code that runs on every node, and sees connections."))
+        if not click.confirm(
+            f"Add {'it' if len(names) == 1 else 'them'}?", template["catalogue"] == "built-in", err=True
+        ):
+            return False
+    add_packages(addresses, template, names)
+    return True
+
+
+def prompt_for_missing(addresses: list[str], missing: Sequence[JsonObject]) -> None:
+    """Connections and secrets. One that is refused goes on lacking, and the answers so far are not lost."""
+    connections = [each for each in missing if each["kind"] == "connection"]
+    existing = (
+        {each.name for each in call_node(addresses, lambda client: client.connections.list())}
+        if connections
+        else ()
+    )
+    for each in connections:
+        if each["name"] not in existing:
+            with _continue_on_api_error():
+                prompt_new_connection(addresses, each["name"], each["type"])
+    for name in [each["name"] for each in missing if each["kind"] == "secret"]:
+        label = one_line(f"The secret {name} (not shown; Enter: later)")
+        if value := click.prompt(label, "", hide_input=True, show_default=False, err=True):
+            with _continue_on_api_error():
+                call_node(addresses, partial(_save_secret, name, value))
+
+
+@contextmanager
+def _continue_on_api_error() -> Iterator[None]:
+    try:
+        yield
+    except ApiError as refusal:
+        note(one_line(f"  it is not kept: {refusal.detail}"))
+
+
+def secrets_notice(plan: JsonObject) -> str:
+    """A secret that is there already is asked for nowhere. "": it reads none."""
+    names = plan["needs"]["secrets"]
+    return (
+        one_line(f"{plan['id']} reads the secret{'s' * (len(names) > 1)} {', '.join(names)}") if names else ""
+    )
+
+
+async def _save_secret(name: str, value: str, client: Client) -> None:
+    await client.set_secret(name, value)
+
+
+def missing_requirement_lines(
+    addresses: list[str], template: JsonObject, missing: Sequence[JsonObject]
+) -> list[str]:
+    """Each with what mends it."""
+    lines = [f"- {each['why']}; {_advice(template, each)}" for each in missing if each["kind"] != "package"]
+    if packages := ", ".join(each["name"] for each in missing if each["kind"] == "package"):
+        advice = (
+            f"an admin of the cluster gives --add-packages, or runs: {add_packages_hint(addresses, template)}"
+        )
+        lines.insert(0, f"- packages: {packages}; {advice}")
+    return [*map(one_line, lines)]
+
+
+def _advice(template: JsonObject, requirement: JsonObject) -> str:
+    name = shlex.quote(requirement["name"])
+    match requirement["kind"]:
+        case "secret":
+            return f"keep it with: thaiyyal-node secret set {name}"
+        case "workflow":
+            return f"make it with: thaiyyal-node templates use {template['catalogue']}/{name}"
+        case "python":
+            for file in template["python"]:
+                take = f"thaiyyal-node templates show {short_name(template)} --file {file} > {file}"
+                return f"read its code, and start the nodes with --load {file.removesuffix('.py')}: {take}"
+            return "start the nodes with --load and the module that has it"
+    naming = (
+        each["name"]
+        for each in template["parameters"]
+        if each.get("connection") in (requirement["type"], "*")
+        and each.get("default", requirement["name"]) == requirement["name"]
+    )
+    other = next((f"name another by -p {each}=NAME, or " for each in naming), "")
+    return f"{other}make it with: thaiyyal-node connections set {name} --type {requirement['type'] or 'TYPE'}"

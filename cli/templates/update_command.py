@@ -1,0 +1,348 @@
+"""`templates update`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Literal
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import read_object, read_workflow_file
+from cli.common.node_calls import call_node
+from cli.common.options import json_option, node_option
+from cli.templates.answers import (
+    can_prompt,
+    parameter_option,
+    parameters_in,
+    prompt_for_answers,
+    read_answers,
+    required_option_hint,
+)
+from cli.templates.browse import fetch_template, full_name
+from cli.templates.missing_requirements import (
+    install_missing_packages,
+    missing_requirement_lines,
+    prompt_for_missing,
+    secrets_notice,
+)
+from cli.templates.origins import state_text
+from cli.templates.results import print_run_hint, register_line, schedule_line, write_workflow
+from cli.templates.use_command import UseOptions, called_templates, create_called_workflow
+from cli.ui.output import note, one_line, print_json, print_table, value_text
+from cli.workflows.definition_files import normalized_tree, payload_tree
+from cli.workflows.diff_and_merge import change_lines, print_lines
+from node.language.versions.difference import ABSENT, DefinitionChange, diff_definitions
+from thaiyyal.api.templates.calls import JsonObject, TemplateUpdateOptions
+from thaiyyal.client import ApiError
+
+Side = Literal["mine", "template"]
+
+
+@click.command("update")
+@click.argument("workflow_id", metavar="[ID]", required=False)
+@parameter_option
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@click.option("--mine", metavar="CONFLICT", multiple=True, help="Keep your side there; `all`: at all others.")
+@click.option(
+    "--template", "theirs", metavar="CONFLICT", multiple=True, help="Take the template's side there."
+)
+@click.option(
+    "--results", metavar="FILE", help='What steps of your own give in the samples: {"STEP": VALUE}.'
+)
+@click.option(
+    "--output",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Write the result there, for Git or to be signed; the cluster is not changed.",
+)
+@click.option("--add-packages", is_flag=True, help="Add the packages that lack, without being asked.")
+@click.option("--despite-lacks", is_flag=True, help="Also while connections, secrets or workflows lack.")
+@click.option("--despite-samples", is_flag=True, help="Also if it does not pass the samples.")
+@click.option("--hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet.")
+@click.option("--force", is_flag=True, help="Also if it breaks workflows or schedules that start it.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@change_request_options
+@node_option
+@json_option
+def update_command(
+    workflow_id: str | None,
+    typed: dict[str, str],
+    dry_run: bool,
+    mine: tuple[str, ...],
+    theirs: tuple[str, ...],
+    results: str | None,
+    output: Path | None,
+    add_packages: bool,
+    despite_lacks: bool,
+    despite_samples: bool,
+    hold: bool,
+    force: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Bring what its template has changed into a workflow, and keep your own changes.
+
+    Where both have changed one field, you choose. -p changes an answer. Without ID: the workflows that are made from
+    templates, and which have a newer one.
+    """
+    if workflow_id is None:
+        _list_origins(addresses, as_json=as_json)
+        return
+    origin = call_node(addresses, lambda client: client.templates.origin(workflow_id))
+    if origin["state"] in ("withdrawn", "gone"):
+        raise exits.Stop(one_line(f"{workflow_id} is {state_text(origin)}; it stays as it is"), exits.REFUSED)
+    template = fetch_template(addresses, full_name(origin["origin"]))
+    interactive = can_prompt(yes=yes, as_json=as_json) and not dry_run
+    options = UseOptions(addresses, interactive, add_packages, despite_lacks, runs_samples=True)
+    own = {name: text for name, text in typed.items() if "." not in name}
+    request = TemplateUpdateOptions(
+        answers=read_answers(parameters_in(template), own),
+        choices=_choices(mine, theirs),
+        results=read_object(results, "results are an object, by step").value if results else {},
+        hash=template["hash"],
+    )
+    update = _UpdateSession(options, workflow_id, template, request)
+    if as_json and (dry_run or update.plan["is_current"]):
+        print_json(update.plan)
+        return
+    if update.plan["is_current"]:
+        note(one_line(f"{workflow_id} is up to date with {full_name(template)} {template['version']}"))
+        return
+    print_lines(_change_lines(update.plan, template), err=as_json)
+    _warn_about_staged_version(addresses, workflow_id, update.plan["version"])
+    if line := secrets_notice(update.plan):
+        note(line)
+    if interactive:
+        update.prompt_for_unresolved()
+    print_lines(_verdict_lines(update.plan), err=as_json)
+    if dry_run:
+        for line in missing_requirement_lines(addresses, template, update.plan["lacks"]):
+            note(line)
+        return
+    update.check(despite_samples=despite_samples)
+    if output is not None:
+        _write(output, update.plan)
+        if as_json:
+            print_json(update.plan)
+        return
+    if not yes and not interactive:
+        raise click.UsageError(f"Update {workflow_id}? Nobody is there to be asked: add --yes.")
+    if interactive and not click.confirm(f"Update {workflow_id}?", err=True):
+        raise exits.Stop("nothing was done", exits.NOT_OK)
+    update.set_up_requirements({name: text for name, text in typed.items() if name not in own})
+    result = update.register(TemplateUpdateOptions(despite_samples=despite_samples, hold=hold, force=force))
+    _print_result(result, as_json=as_json)
+
+
+class _UpdateSession:
+    """Of one workflow. `plan`: what the node would make, with all that is said so far."""
+
+    def __init__(
+        self, options: UseOptions, id: str, template: JsonObject, request: TemplateUpdateOptions
+    ) -> None:
+        self._options, self._id, self._template, self._request = options, id, template, request
+        self.plan = self._call(TemplateUpdateOptions(dry_run=True))
+        self._version = self.plan["version"]
+
+    def _call(self, more: TemplateUpdateOptions) -> JsonObject:
+        request = self._request | more
+        try:
+            return call_node(
+                self._options.addresses, lambda client: client.templates.update(self._id, **request)
+            )
+        except ApiError as refusal:
+            if names := [
+                each["path"][8:] for each in refusal.problems if each["path"].startswith("answers.")
+            ]:
+                refusal.what_to_do = (
+                    f"The new version does not take the answer of then: give -p {names[0]}=VALUE."
+                )
+            elif refusal.code == "unsigned":
+                refusal.what_to_do = (
+                    "Write it with --output FILE, sign that, and register it with --signature."
+                )
+            raise
+
+    def prompt_for_unresolved(self) -> None:
+        """New parameters, and conflicts; a choice may bring further ones."""
+        new = {*(each["name"] for each in self.plan["added"]), *self.plan["unanswered"]} - self._request[
+            "answers"
+        ].keys()
+        if parameters := [each for each in parameters_in(self._template) if each.name in new]:
+            self._request["answers"] = {
+                **self._request["answers"],
+                **prompt_for_answers(self._options.addresses, parameters),
+            }
+            self.plan = self._call(TemplateUpdateOptions(dry_run=True))
+        while conflict := next((each for each in self.plan["conflicts"] if not each["chosen"]), None):
+            print_lines(_conflict_lines(conflict), err=True)
+            typed = click.prompt("  Which stays", type=click.Choice(["mine", "template"]), err=True)
+            side: Side = "mine" if typed == "mine" else "template"
+            self._request["choices"] = {**self._request["choices"], conflict["key"]: side}
+            self.plan = self._call(TemplateUpdateOptions(dry_run=True))
+
+    def check(self, *, despite_samples: bool) -> None:
+        """Ends the command while something is open."""
+        plan, parameters = self.plan, parameters_in(self._template)
+        lines = [
+            f"- an answer: {required_option_hint(each)}"
+            for each in parameters
+            if each.name in plan["unanswered"]
+        ]
+        lines += [
+            one_line("- a choice: --mine {0} or --template {0}".format(shlex.quote(each["key"])))
+            for each in plan["conflicts"]
+            if not each["chosen"]
+        ]
+        if not despite_samples and not all(each["passed"] for each in plan["samples"]):
+            advice = "--results FILE says what your own steps give; if it is meant to differ, give --despite-samples"
+            lines.append(f"- to pass the samples: {advice}")
+        if lines:
+            raise exits.Stop(
+                "\n".join([f"{self._id} stays as it is. The update needs:", *lines]), exits.NOT_OK
+            )
+
+    def set_up_requirements(self, typed: dict[str, str]) -> None:
+        """What the new version needs. `typed`: for the workflows that it calls."""
+        options, template, missing = self._options, self._template, self.plan["lacks"]
+        if not missing:
+            return
+        if install_missing_packages(
+            options.addresses, template, missing, interactive=options.interactive, add=options.add_packages
+        ):
+            if options.interactive:
+                prompt_for_missing(
+                    options.addresses, self._call(TemplateUpdateOptions(dry_run=True))["lacks"]
+                )
+            for called in called_templates(options, template, missing).values():
+                create_called_workflow(
+                    options, called, self.plan["workflow"]["_template"]["answers"], typed, (self._id,)
+                )
+        missing = self._call(TemplateUpdateOptions(dry_run=True))["lacks"]
+        if missing and not options.despite_lacks:
+            lines = [
+                f"{self._id} stays as it is. The new version lacks:",
+                *missing_requirement_lines(options.addresses, template, missing),
+            ]
+            raise exits.Stop("\n".join(lines), exits.NOT_OK)
+
+    def register(self, more: TemplateUpdateOptions) -> JsonObject:
+        """Only in the place of the version that was shown."""
+        fixed = TemplateUpdateOptions(if_version=self._version, despite_lacks=self._options.despite_lacks)
+        return {**self.plan, **self._call(more | fixed)}
+
+
+def _warn_about_staged_version(addresses: list[str], id: str, live: int) -> None:
+    """Of a version that somebody has registered, and not released yet."""
+    newest = call_node(addresses, lambda client: client.get_workflow(id)).newest_version or live
+    if (
+        newest > live
+        and not call_node(addresses, lambda client: client.get_workflow(f"{id}@{newest}")).turned_back
+    ):
+        text = f"version {newest} is not live, and what it changes does not come along"
+        note(f"warning: {text}; to keep that, first: thaiyyal-node workflows release {id}@{newest}")
+
+
+def _choices(mine: Sequence[str], theirs: Sequence[str]) -> dict[str, Side]:
+    for key in set(mine) & set(theirs):
+        raise click.UsageError(f"{key} is given to --mine and to --template")
+    sides: dict[Side, Sequence[str]] = {"mine": mine, "template": theirs}
+    return {"*" if key == "all" else key: side for side, keys in sides.items() for key in keys}
+
+
+def _change_lines(plan: JsonObject, template: JsonObject) -> Iterator[str]:
+    versions = f"{plan['from']['version']} -> {plan['to']['version']}"
+    yield f"{plan['id']} version {plan['version']}, {full_name(template)} {versions}"
+    for title, changes in (("the template changes", "template_changes"), ("you have changed", "own_changes")):
+        yield f"{title}:{' nothing in the workflow' * (not plan[changes])}"
+        yield from (f"  {line}" for line in change_lines([*map(_change, plan[changes])]))
+    for each in plan["added"]:
+        yield f"new parameter {each['name']}: {each['title']}{' (required)' * each['required']}"
+    for name in plan["vanished"]:
+        yield f"the parameter {name} has gone; an answer to it counts as a change of yours"
+
+
+def _change(change: JsonObject) -> DefinitionChange:
+    fields = payload_tree(change)
+    return DefinitionChange(
+        fields["of"],
+        fields["name"],
+        fields["field"],
+        fields.get("before", ABSENT),
+        fields.get("after", ABSENT),
+    )
+
+
+def _verdict_lines(plan: JsonObject) -> Iterator[str]:
+    for each in plan["conflicts"]:
+        yield from [f"at {each['key']} stays: {each['chosen']}"] if each["chosen"] else _conflict_lines(each)
+    for each in plan["samples"]:
+        verdict = "passed" if each["passed"] else "fails"
+        yield f"{'! ' * (not each['passed'])}sample {each['name']}: {verdict}{', ' * bool(each['why'])}{each['why']}"
+
+
+def _conflict_lines(conflict: JsonObject) -> Iterator[str]:
+    yield f"! conflict {conflict['key']}: {conflict['why']}"
+    for side in ("mine", "template") if "mine" in conflict or "template" in conflict else ():
+        yield f"    {side + ':':10}{value_text(conflict[side], width=2000) if side in conflict else '(removed)'}"
+
+
+def _write(path: Path, plan: JsonObject) -> None:
+    """A file that has more than is registered would lose that."""
+    workflow: dict[str, Any] = plan["workflow"]
+    if path.exists():
+        written = normalized_tree(str(path), read_workflow_file(str(path)).json)
+        before = payload_tree(plan["before"])
+        if "packages" not in written and "packages" in before:  # the cluster has filled them in
+            del before["packages"]
+            workflow = {key: value for key, value in workflow.items() if key != "packages"}
+        if diff_definitions(before, written):
+            text = (
+                f"{path} is not what is registered as {plan['id']}: register it first, or name another file"
+            )
+            raise exits.Stop(text, exits.NOT_OK)
+    write_workflow(path, workflow)
+    note(one_line(f"{path} is written; register it: {register_line(path, plan['id'])}"))
+
+
+def _print_result(result: JsonObject, *, as_json: bool) -> None:
+    id, registered = result["id"], result["registered"]
+    if as_json:
+        print_json(result)
+    elif registered is not None:
+        click.echo(f"{id} version {registered['version']}")
+    if registered is None:
+        note(f"{id} is up to date: somebody has updated it meanwhile")
+        return
+    print_run_hint(registered, result["workflow"])
+    if registered.get("live_version") == registered["version"]:
+        note(f"undo it: thaiyyal-node workflows rollback {id} --from {registered['version']}")
+    if result["schedule"]:
+        note(
+            f"the template suggests another schedule; yours is not changed: {schedule_line(id, result['schedule'])}"
+        )
+
+
+def _list_origins(addresses: list[str], *, as_json: bool) -> None:
+    found = call_node(addresses, lambda client: client.templates.origins())
+    if as_json:
+        print_json({"workflows": found})
+    elif not found:
+        note("no workflow is made from a template; find one: thaiyyal-node templates search")
+    else:
+        rows = [
+            (
+                each["id"],
+                full_name(each["origin"]),
+                each["origin"]["version"],
+                each["state"],
+                each["withdrawn"] or (each["newest"]["version"] if each["state"] == "newer" else ""),
+            )
+            for each in found
+        ]
+        print_table(("WORKFLOW", "TEMPLATE", "VERSION", "STATE", "NOW"), rows, whole=("WORKFLOW",))

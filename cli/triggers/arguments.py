@@ -1,0 +1,77 @@
+"""What commands about schedules and calendars share: the argument NAME, and what to do when there is none."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, TypeVar
+
+import click
+from click.shell_completion import CompletionItem
+
+from cli.common.node_calls import call_node
+from thaiyyal.client import DEFAULT_ADDRESS, ApiError, Client, ClientError, RetrySettings
+
+T = TypeVar("T")
+# Somebody has pressed the tab key.
+_COMPLETION_RETRY: Final = RetrySettings(attempts_max=1, connect_timeout_s=0.5, answer_timeout_s=1.0)
+
+
+def _name_argument(
+    fetch_names: Callable[[Client], Coroutine[Any, Any, dict[str, str]]],
+) -> Callable[[Any], Any]:
+    """NAME; the shell completes it by what a node tells at once. `known`: names, and what to show beside them."""
+
+    def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+        addresses = context.params.get("addresses") or [DEFAULT_ADDRESS]
+        try:
+            found = call_node(addresses, fetch_names, retry=_COMPLETION_RETRY)
+        except (ClientError, OSError):
+            return []
+        return [
+            CompletionItem(name, help=about) for name, about in found.items() if name.startswith(incomplete)
+        ]
+
+    return click.argument("name", shell_complete=complete)
+
+
+async def _schedules(client: Client) -> dict[str, str]:
+    return {each.name: each.in_words for each in (await client.schedules.list(limit=500))[0]}
+
+
+async def _calendars(client: Client) -> dict[str, str]:
+    return {each.name: "" for each in await client.calendars.list()}
+
+
+name_argument: Final = _name_argument(_schedules)
+calendar_argument: Final = _name_argument(_calendars)
+
+_ADVICE: Final = (
+    (r".* say positions=keep.*", "Put it again with --positions keep or --positions forget."),
+    (
+        r"(?:\w+: )?no workflow '(.+)' is registered",
+        "Register it first: thaiyyal-node workflows register FILE --id {0}",
+    ),
+    (
+        r"calendar: there is no calendar '(.+)'",
+        "Make it first: thaiyyal-node calendars put {0} --open MON-FRI",
+    ),
+    (r"(?:after: )?there is no schedule '.+'", "Those that there are: thaiyyal-node schedules list"),
+    (r"there is no calendar '.+'", "Those that there are: thaiyyal-node calendars list"),
+)
+
+
+def add_advice(refusal: ApiError) -> None:
+    """Of a name that there is not: where to get it."""
+    for text, advice in _ADVICE:
+        if found := re.fullmatch(text, refusal.detail):
+            refusal.what_to_do = advice.format(*found.groups())
+
+
+def call_with_advice(addresses: list[str], request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+    """As `ask`, with advice."""
+    try:
+        return call_node(addresses, request)
+    except ApiError as refusal:
+        add_advice(refusal)
+        raise

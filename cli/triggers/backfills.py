@@ -1,0 +1,207 @@
+"""`schedules backfill` and `schedules backfills`: due times of the past."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from datetime import datetime
+from typing import Any, Final
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.options import CommandGroup, confirm, json_option, node_option, yes_option
+from cli.triggers.arguments import call_with_advice, name_argument
+from cli.triggers.schedule_output import clock_text
+from cli.ui.output import age_text, note, print_json, print_table, report_result, status_text
+from thaiyyal.api.triggers.schedules import Backfill
+from thaiyyal.client import Client
+
+# Of a plan so many are printed first, and then the last one.
+_times_max: Final = 10
+
+
+@click.command()
+@name_argument
+@click.option(
+    "--from", "start", metavar="DAY", required=True, help="The first day, or a time: 2027-01-01T06:00."
+)
+@click.option(
+    "--to", "end", metavar="DAY", required=True, help="Up to this day, without it; or up to a time, with it."
+)
+@click.option("--max", "most", type=click.IntRange(1, 1000), default=1, show_default=True, help="At once.")
+@click.option("--again", is_flag=True, help="Also those that have a completed run.")
+@click.option("--dry-run", is_flag=True, help="Say which would start, and do nothing.")
+@yes_option
+@change_request_options
+@node_option
+@json_option
+def backfill_command(
+    name: str,
+    start: str,
+    end: str,
+    most: int,
+    again: bool,
+    dry_run: bool,
+    yes: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Start runs for due times of the past: shows which, and asks.
+
+    They run behind everything else that is to run, and go on without this command.
+    """
+
+    def request_backfill(*, dry_run: bool) -> Backfill:
+        return call_with_advice(
+            addresses,
+            lambda client: client.schedules.backfill(
+                name, start, end, max=most, again=again, dry_run=dry_run
+            ),
+        )
+
+    plan = request_backfill(dry_run=True)
+    if dry_run and as_json:
+        print_json(plan.raw)
+        return
+    if not as_json:
+        _print_plan(plan)
+    if dry_run:
+        return
+    if not plan.planned:
+        raise exits.Stop("there is nothing to start", exits.NOT_OK)
+    confirm(f"Start {_runs(plan.planned)} of {name}, {_concurrency_text(plan.max)}?", yes)
+    started = request_backfill(dry_run=False)
+    if as_json:
+        print_json(started.raw)
+        return
+    click.echo(started.id)
+    note(f"how far it is: thaiyyal-node schedules backfills list {name}")
+
+
+def _print_plan(plan: Backfill) -> None:
+    rows = [(clock_text(time),) for time in plan.times]
+    if plan.planned > _times_max + 2:
+        last = rows[-1:] if plan.planned == len(rows) else []  # of a long plan the first times are told
+        rows = [*rows[:_times_max], ("…",), *last]
+    if rows:
+        print_table(("DUE",), rows)
+    if plan.planned:
+        what = f"{_runs(plan.planned)}, {_concurrency_text(plan.max)}"
+    else:
+        what = "nothing else was due" if plan.left_out else "nothing was due"
+    if plan.left_out:
+        also = "" if plan.again else ", and those that have a completed run (--again: these too)"
+        what += f"; left out: {plan.left_out:,} on closed days{also}"
+    note(what)
+
+
+def _runs(count: int) -> str:
+    return "1 run" if count == 1 else f"{count:,} runs"
+
+
+def _concurrency_text(most: int) -> str:
+    return "one after the other" if most == 1 else f"{most} at once"
+
+
+backfills: Final = CommandGroup(
+    "backfills", help="Backfills of a schedule: see how far they are, pause, cancel."
+)
+
+
+@backfills.command("list")
+@name_argument
+@node_option
+@json_option
+def list_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Show those of a schedule, newest first."""
+    found = call_with_advice(addresses, lambda client: client.schedules.backfills(name))
+    if as_json:
+        print_json([dict(each.raw) for each in found])
+        return
+    if not found:
+        note(f"no backfills; start one with: thaiyyal-node schedules backfill {name} --from DAY --to DAY")
+        return
+    print_table(
+        ("ID", "STATUS", "ENDED", "FAILED", "FROM", "TO", "BEGUN", "BY"),
+        [
+            (
+                each.id,
+                status_text(each.status),
+                f"{each.completed + each.failed}/{each.planned}",
+                each.failed or "",
+                _day_text(each.start),
+                _day_text(each.end),
+                age_text(each.created_at),
+                each.by,
+            )
+            for each in found
+        ],
+        drops=("BY", "BEGUN"),
+    )
+
+
+def _day_text(time: str) -> str:
+    """A day that is meant with all of it, or a time."""
+    moment = datetime.fromisoformat(time)
+    return f"{moment:%F}" if f"{moment:%T}" in ("00:00:00", "23:59:59") else f"{moment:%F %H:%M}"
+
+
+def _add_control_command(
+    verb: str,
+    about: str,
+    statuses: tuple[str, ...],
+    change: Callable[[Client, str, str], Coroutine[Any, Any, Backfill]],
+) -> None:
+    """Add a command that does this to one backfill, whose status is one of `fitting`."""
+
+    @backfills.command(verb, help=f"{about} ID may be left out where only one can be meant.")
+    @name_argument
+    @click.argument("backfill_id", metavar="[ID]", default="")
+    @change_request_options
+    @node_option
+    @json_option
+    def command(name: str, backfill_id: str, addresses: list[str], as_json: bool) -> None:
+        async def request(client: Client) -> Backfill:
+            chosen = [
+                each.id
+                for each in await client.schedules.backfills(name)
+                if each.id is not None
+                and (each.id.startswith(backfill_id) or each.id.endswith(backfill_id))
+                and (backfill_id or each.status in statuses)
+            ]
+            if len(chosen) == 1:
+                return await change(client, name, chosen[0])
+            missing = (
+                f"none of {name} begins or ends with {backfill_id}"
+                if backfill_id
+                else f"none is {' or '.join(statuses)}"
+            )
+            several = f"there are {len(chosen)}: say which"
+            raise exits.Stop(
+                f"{several if chosen else missing}: thaiyyal-node schedules backfills list {name}",
+                exits.USAGE,
+            )
+
+        found = call_with_advice(addresses, request)
+        report_result(f"{found.id} is {found.status}", found.raw, as_json=as_json)
+
+
+_add_control_command(
+    "pause",
+    "Start nothing more of a backfill for now.",
+    ("running",),
+    lambda client, name, id: client.schedules.pause_backfill(name, id),
+)
+_add_control_command(
+    "resume",
+    "Let a paused backfill go on.",
+    ("paused",),
+    lambda client, name, id: client.schedules.resume_backfill(name, id),
+)
+_add_control_command(
+    "cancel",
+    "End a backfill; what runs of it goes on.",
+    ("running", "paused"),
+    lambda client, name, id: client.schedules.cancel_backfill(name, id),
+)

@@ -1,0 +1,325 @@
+"""The calendar that `calendars put` sends, out of weekdays, public holidays, .ics files and single days.
+
+All is worked out here and sent as dates, so that nodes agree and people see them. `holidays` knows those of countries;
+it comes with `thaiyyal-node[calendars]`, as does what reads .ics files (ics_files.py).
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import date, datetime, time, timedelta, tzinfo
+from difflib import get_close_matches
+from typing import Any, Final, NamedTuple
+
+import click
+
+from cli.common import exits
+from cli.triggers.ics_events import ClosedPeriod, to_minutes
+from cli.triggers.ics_files import read_closures
+from cli.ui.output import abbreviate_list
+from node.features.triggers.recurrence.calendar import CLOSED_MAX, WHY_CHARS_MAX
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.time_zones import zone_of
+
+_DAY: Final = timedelta(days=1)
+_WEEKDAYS: Final = ("MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY", "SUNDAY")
+_DASHES: Final = {ord(each): "-" for each in "‐‑‒–—−"}
+_DATE: Final = re.compile(r"(\d{4}-\d\d-\d\d)(?:(?:T|\s+)(?=\d\d?:\d))?", re.IGNORECASE)
+_TIME: Final = re.compile(r"(\d\d?):(\d\d)(?::00)?(?![\d:])(Z|\+\d\d:?\d\d)?", re.IGNORECASE)
+_RANGE_SEPARATOR: Final = re.compile(
+    r"\s*(?:/|\.\.+|-+|to\b|until\b)\s*(?=\d{4}-\d\d-\d\d|\d\d?:\d\d)", re.IGNORECASE
+)
+
+
+class CalendarDraft(NamedTuple):
+    """A calendar to be put."""
+
+    body: dict[str, Any]  # of PUT /v1/calendars/{name}
+    notes: list[str]  # what was decided, and what somebody may miss: lines for people
+
+
+class _Coverage(NamedTuple):
+    until: date
+    why: str
+
+
+class _Source(NamedTuple):
+    """What a country or a file has."""
+
+    closures: list[ClosedPeriod]
+    coverage: _Coverage | None  # until when it has all closed days; None: for longer than was asked
+    notes: list[str]
+
+
+def make_calendar(
+    *,
+    today: date,
+    open_days: str | None = None,
+    countries: Sequence[str] = (),
+    files: Sequence[str] = (),
+    closed: Sequence[str] = (),
+    until: str | None = None,
+    known: Mapping[str, Any] | None = None,
+    zone: str | None = None,
+) -> CalendarDraft:
+    """What the options --open, --country, --ics, --closed, --until and --zone stand for together.
+
+    `zone`: times in files are turned into those of its clocks. `known`: the calendar to which this is added; its end
+    stays without `until`. Raises click.ClickException with the option or the file and what to do.
+    """
+    is_given = bool(open_days or countries or files or closed)
+    if not is_given and (known is None or until is None):
+        options = "--open MON-FRI, --country DE, --ics FILE or --closed 2027-12-24"
+        raise click.UsageError(f"what is closed? Give {options}")
+    body: dict[str, Any] = {} if open_days is None else {"open": read_weekdays(open_days)}
+    since, last = date(today.year - 1, 1, 1), _last_day(until, today)  # the year before: backfills ask for it
+    time_zone = None if zone is None else _parse_zone(zone)
+    given = [read_closed(text) for text in closed]
+    sources = [
+        _holidays(each.strip(), since, last) for each in ",".join(countries).split(",") if each.strip()
+    ]
+    sources += [
+        _read_ics_source(path, since, last, time_zone, today=None if until else today) for path in files
+    ]
+    closures = [*given, *(closure for source in sources for closure in source.closures)]
+    notes = [note for source in sources for note in source.notes]
+    if is_given and not closures and open_days is None:
+        raise exits.Stop("\n".join(["nothing would be closed", *notes]), exits.NOT_OK)
+    body["closed"] = _entries(closures)
+    if until is not None:
+        body["until"] = last.isoformat()
+    elif known is not None and "until" in known:
+        if any(f"{each.start:%F}" > known["until"] for each in closures):
+            notes.append(
+                f"closed days are known until {known['until']}, as before, and some of these come later: "
+                "--until DATE says until when they are all there"
+            )
+    elif closures:
+        ends = [source.coverage for source in sources if source.coverage is not None]
+        if not sources:
+            ends = [
+                _Coverage(
+                    _end_of_year(max(each.start.date() for each in given)), "the end of their last year"
+                )
+            ]
+        end, why = min([*ends, _Coverage(last, "the end of the year after next")])
+        body["until"] = end.isoformat()
+        notes.append(f"closed days are known until {end}, {why}; --until DATE says another day")
+    return CalendarDraft(body, notes)
+
+
+def read_weekdays(text: str) -> list[str]:
+    """`MON-FRI`, `Mon,Wed`, `SUN-THU`: the open days, from Monday on. Raises click.BadParameter."""
+    found: set[int] = set()
+    for part in re.sub(r"\s*-\s*", "-", text.translate(_DASHES)).replace(",", " ").split():
+        first, _, last = part.partition("-")
+        start, end = _weekday(first), _weekday(last or first)
+        found.update((start + each) % 7 for each in range((end - start) % 7 + 1))
+    if not found:
+        raise click.BadParameter("it names no day; write MON-FRI or MON,WED", param_hint="--open")
+    return [_WEEKDAYS[each][:3] for each in sorted(found)]
+
+
+def _weekday(name: str) -> int:
+    found = [number for number, day in enumerate(_WEEKDAYS) if len(name) > 1 and day.startswith(name.upper())]
+    if not found:
+        raise click.BadParameter(
+            f"{name!r} is no day of the week; write MON-FRI or MON,WED", param_hint="--open"
+        )
+    return found[0]
+
+
+def read_closed(text: str) -> ClosedPeriod:
+    """`2027-12-24 Christmas Eve`, `2027-12-24/2027-12-31` with both days, `2027-12-20T18:00/2027-12-27T06:00 freeze`.
+    Raises click.BadParameter."""
+    rest = text.translate(_DASHES).strip()
+    day, clock, rest = _parse_leading_time(rest, text, None)
+    to = _RANGE_SEPARATOR.match(rest)
+    if to is None:
+        last, end_clock = day, None
+        if clock is not None:
+            raise _invalid_closed_option(text, "until when? Write 2027-12-20T18:00/2027-12-27T06:00")
+    else:
+        last, end_clock, rest = _parse_leading_time(rest[to.end() :], text, day)
+    if (clock is None) != (end_clock is None):
+        raise _invalid_closed_option(text, "give both with a time, or none")
+    why = " ".join(rest.strip(" \t\r\n-:,;").split())
+    if rest[:1] == "/" or re.match(r"\d{1,4}[-.:/]\d|\d+$", why):
+        raise _invalid_closed_option(
+            text, f"what is {rest.strip()[:40]!r}? Write 2027-12-24/2027-12-31 and then the reason"
+        )
+    start, end = (
+        _midnight(day) + (clock or timedelta()),
+        _midnight(last) + (_DAY if end_clock is None else end_clock),
+    )
+    if end <= start:
+        raise _invalid_closed_option(text, "it ends before it begins")
+    if end - start > CLOSED_MAX * _DAY:
+        raise _invalid_closed_option(text, f"it has more than {CLOSED_MAX:,} days")
+    return to_minutes(start, end, why)
+
+
+def _parse_leading_time(rest: str, text: str, day: date | None) -> tuple[date, timedelta | None, str]:
+    """A date, its time of day if there is one, and what follows. `day`: where there may be a time alone."""
+    found = _DATE.match(rest)
+    if found is not None:
+        day, rest = _date(found[1], "--closed"), rest[found.end() :]
+    if day is None:
+        raise _invalid_closed_option(text, "write the date as 2027-12-24")
+    clock = _TIME.match(rest)
+    if clock is None:
+        return day, None, rest
+    if clock[3]:
+        raise _invalid_closed_option(
+            text, f"leave out {clock[3]!r}: times count on the clocks of each schedule's zone"
+        )
+    since_midnight = timedelta(hours=int(clock[1]), minutes=int(clock[2]))
+    if since_midnight > _DAY or int(clock[2]) > 59:
+        raise _invalid_closed_option(text, f"there is no {clock[0]}")
+    return day, since_midnight, rest[clock.end() :]
+
+
+def _midnight(day: date) -> datetime:
+    return datetime.combine(day, time())
+
+
+def _invalid_closed_option(text: str, what: str) -> click.BadParameter:
+    return click.BadParameter(f"{text!r}: {what}", param_hint="--closed")
+
+
+def _date(text: str, option: str) -> date:
+    try:
+        day = date.fromisoformat(text)
+    except ValueError:
+        raise click.BadParameter(f"{text!r} is no date; write it as 2027-12-31", param_hint=option) from None
+    if not 1900 <= day.year < 3000:
+        raise click.BadParameter(f"{text} is too far away", param_hint=option)
+    return day
+
+
+def _parse_zone(zone: str) -> tzinfo:
+    try:
+        return zone_of(zone)
+    except ExpressionError as error:
+        raise click.BadParameter(str(error), param_hint="--zone") from None
+
+
+def _last_day(until: str | None, today: date) -> date:
+    if until is None:
+        return date(today.year + 2, 12, 31)
+    last = _date(until.strip(), "--until")
+    if last < today:
+        raise click.BadParameter(f"{until} is over", param_hint="--until")
+    return last
+
+
+def _end_of_year(last: date) -> date:
+    """A list of a year may end with the New Year's Day after it."""
+    return max(last, date((last - timedelta(days=7)).year, 12, 31))
+
+
+def _read_ics_source(
+    path: str, since: date, last: date, time_zone: tzinfo | None, *, today: date | None
+) -> _Source:
+    """Of an .ics file. Refuses one that is over, with `today`."""
+    found = read_closures(path, since=since, last=last, zone=time_zone)
+    if found.last is None:
+        return _Source(found.closures, None, found.notes)
+    known = _Coverage(_end_of_year(found.last), f"as far as {path} goes")
+    if today is not None and known.until < today:
+        if not found.is_endless:
+            text = f"{path}: its last event was on {found.last}: get a newer one, or leave it out"
+            raise exits.Stop(text, exits.NOT_OK)
+        return _Source(found.closures, None, found.notes)
+    return _Source(found.closures, known, found.notes)
+
+
+def _holidays(text: str, since: date, last: date) -> _Source:
+    """Of `DE`, or of a part of it, `DE-BY`; names do as well."""
+    try:
+        import holidays
+    except ImportError:
+        missing = "--country needs the package holidays: thaiyyal-node python -m pip install 'thaiyyal-node[calendars]'"
+        raise exits.Stop(missing, exits.USAGE) from None
+    code, part = _country(text)
+    country = holidays.country_holidays(code)
+    language = "en_US" if "en_US" in country.supported_languages else None
+    end = min(last, date(country.end_year, 12, 31))
+
+    def of(part: str | None, years: Iterable[int]) -> dict[date, str]:
+        return dict(holidays.country_holidays(code, subdiv=part, years=years, language=language))
+
+    found = {day: name for day, name in of(part, range(since.year, end.year + 1)).items() if day <= end}
+    notes = []
+    others = [
+        each for each in country.subdivisions if part is None and of(each, [end.year]).keys() - found.keys()
+    ]
+    if others:
+        more = f"--country {code}-{others[0]} also has those of one of its parts ({', '.join(others)})"
+        notes.append(f"{code}: closed are the days that all of it has; {more}")
+    guessed = [f"{name} {day}" for day, name in sorted(found.items()) if "(estimated" in name]
+    if guessed:
+        notes.append(
+            f"{code}: estimated, so put the calendar again when they are announced: {abbreviate_list(guessed)}"
+        )
+    closures = [ClosedPeriod(_midnight(day), _midnight(day) + _DAY, name) for day, name in found.items()]
+    known = _Coverage(end, f"as far as the holidays of {code} are known") if end < last else None
+    return _Source(closures, known, notes)
+
+
+def _country(text: str) -> tuple[str, str | None]:
+    """The codes of a country and of its part, as `holidays` has them. Raises click.BadParameter."""
+    import holidays
+    from holidays.registry import COUNTRIES
+
+    codes = {_normalize(name): names[1] for names in COUNTRIES.values() for name in names}
+    name, *rest = re.split(r"[\W_]", text, maxsplit=1)
+    code, parts = codes.get(_normalize(name)), dict[str, str]()
+    if code is not None and rest:
+        country = holidays.country_holidays(code)
+        parts = {_normalize(name): part for name, part in country.subdivisions_aliases.items()}
+        parts |= {_normalize(part): part for part in country.subdivisions}
+        if _normalize(*rest) in parts:  # BO-L is a part, and BOL is all of it
+            return code, parts[_normalize(*rest)]
+    if _normalize(text) in codes:
+        return codes[_normalize(text)], None
+    if code is None:
+        near = [codes[each] for each in get_close_matches(_normalize(text), codes, n=1)]
+        hint = f"did you mean {near[0]}?" if near else "write its two letters, such as DE"
+        raise click.BadParameter(f"no country {text!r} is known; {hint}", param_hint="--country")
+    there_are = f"there are {', '.join(country.subdivisions)}" if parts else "no parts of it are known"
+    raise click.BadParameter(f"{code} has no part {rest[0]!r}; {there_are}", param_hint="--country")
+
+
+def _normalize(name: str) -> str:
+    return re.sub(r"[\W_]", "", name).casefold()
+
+
+def _entries(closures: Iterable[ClosedPeriod]) -> list[dict[str, str]]:
+    """As the API takes them: whole days one by one, with all that is said of them. Raises exits.Stop."""
+    whole: defaultdict[date, dict[str, None]] = defaultdict(dict)
+    parts: defaultdict[tuple[datetime, datetime], dict[str, None]] = defaultdict(dict)
+    for closure in closures:
+        if closure.is_whole:
+            for number in range((closure.end - closure.start).days):
+                whole[closure.start.date() + number * _DAY][closure.why] = None
+        else:
+            parts[closure.start, closure.end][closure.why] = None
+    if len(whole) + len(parts) > CLOSED_MAX:
+        raise exits.Stop(
+            f"{len(whole) + len(parts):,} closed days and times are too many: a calendar has at most {CLOSED_MAX:,}. "
+            "Give a nearer --until, or files with nothing but closing days",
+            exits.NOT_OK,
+        )
+    entries = [{"on": day.isoformat(), "why": _join_reasons(reasons)} for day, reasons in whole.items()]
+    for times, reasons in parts.items():
+        start, end = (moment.isoformat(timespec="minutes") for moment in times)
+        entries.append({"from": start, "to": end, "why": _join_reasons(reasons)})
+    entries.sort(key=lambda entry: entry.get("on") or entry["from"])
+    return [{name: text for name, text in entry.items() if text} for entry in entries]
+
+
+def _join_reasons(reasons: Iterable[str]) -> str:
+    return "; ".join(filter(None, reasons))[:WHY_CHARS_MAX]

@@ -1,0 +1,189 @@
+"""Days on which schedules do not start: `put NAME --open MON-FRI --country DE --ics FILE`, `list`, `show NAME`.
+
+A schedule goes by a calendar that it names: `"calendar": "office"`. It then skips closed days, or moves to open ones.
+"""
+
+from __future__ import annotations
+
+from datetime import date, datetime, time, timedelta
+from typing import Any, Final
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.options import CommandGroup, complete_file_path, json_option, node_option
+from cli.triggers.arguments import calendar_argument, call_with_advice
+from cli.triggers.calendar_builder import make_calendar
+from cli.ui.output import abbreviate_list, age_text, note, print_json, print_table
+from node.features.triggers.recurrence.calendar import parse_calendar
+from thaiyyal.api.triggers.schedules import Calendar
+
+SECTION = "Run workflows"
+ORDER = 44
+
+command = CommandGroup()
+
+_WEEK: Final = ("MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
+# After `put`; `show` has all.
+_shown_max: Final = 10
+
+
+@command.command("put")
+@calendar_argument
+@click.option(
+    "--open", "open_days", metavar="DAYS", help="Open weekdays: MON-FRI, or MON,WED.  [default: all]"
+)
+@click.option(
+    "--country", "countries", metavar="CODE", multiple=True, help="Closed on its public holidays: DE, DE-BY."
+)
+@click.option(
+    "--ics",
+    "files",
+    metavar="FILE",
+    multiple=True,
+    shell_complete=complete_file_path,
+    help="Closed during the events of this calendar file, as Outlook and Google export it.",
+)
+@click.option(
+    "--closed",
+    metavar="DAY",
+    multiple=True,
+    help="2027-12-24, '2027-12-24 Christmas Eve', 2027-12-24/2027-12-31, 2027-12-20T18:00/2027-12-27T06:00.",
+)
+@click.option("--until", metavar="DAY", help="The last day for which closed days are known.")
+@click.option("--zone", metavar="NAME", help="On whose clocks times in files count: Europe/Berlin.")
+@click.option("--add", is_flag=True, help="Keep what the calendar has, and close these days as well.")
+@change_request_options
+@node_option
+@json_option
+def put_command(name: str, add: bool, addresses: list[str], as_json: bool, **given: Any) -> None:
+    """Make a calendar, or replace it. Schedules that go by it follow at once.
+
+    Options that close days may be repeated.
+    """
+    today = _today()
+    found = call_with_advice(addresses, lambda client: client.calendars.get(name)) if add else None
+    known, revision = (found.definition, found.revision) if found is not None else ({}, None)
+    made = make_calendar(today=today, known=known or None, **given)
+    closed = [each for each in known.get("closed", ()) if each not in made.body["closed"]]
+    definition = {**known, **made.body, "closed": closed + made.body["closed"]}
+    calendar = call_with_advice(
+        addresses, lambda client: client.calendars.put(name, definition, if_revision=revision)
+    )
+    for text in made.notes:
+        note(text)
+    if as_json:
+        print_json(calendar.raw)
+        return
+    rows = _closed_rows(calendar, today)
+    note(f"{_sentence(calendar)}; next:" if rows else _sentence(calendar))
+    if rows:
+        print_table(("CLOSED", "ABOUT"), rows[:_shown_max])
+    if len(rows) > _shown_max:
+        note(f"and {len(rows) - _shown_max} more: thaiyyal-node calendars show {name}")
+    if calendar.schedules:
+        note(f"schedules that go by it: {abbreviate_list(calendar.schedules)}")
+    else:
+        note(f'a schedule goes by it with "calendar": "{name}"')
+
+
+def _today() -> date:
+    """Where the command is typed."""
+    return datetime.now().astimezone().date()
+
+
+def _sentence(calendar: Calendar) -> str:
+    until = calendar.definition.get("until")
+    known = f", closed days are known until {until}" if until else ""
+    return f"{calendar.name} is open {_open_text(calendar)}{known}"
+
+
+def _open_text(calendar: Calendar) -> str:
+    """`MON-FRI`."""
+    weekdays = sorted(parse_calendar({"open": calendar.definition.get("open")}).weekdays)
+    if len(weekdays) == len(_WEEK):
+        return "all week"
+    if len(weekdays) > 2 and weekdays[-1] - weekdays[0] == len(weekdays) - 1:
+        return f"{_WEEK[weekdays[0]]}-{_WEEK[weekdays[-1]]}"
+    return ",".join(_WEEK[weekday] for weekday in weekdays)
+
+
+def _closed_rows(calendar: Calendar, since: date) -> list[tuple[str, str]]:
+    """What ends on this day or later, in order. Whole days in a row with one reason are one line."""
+    # One by one: of all together a node leaves out what is within another one.
+    closed = sorted(
+        (*parse_calendar({"closed": [entry]}).closed[0][:2], entry.get("why", ""))
+        for entry in calendar.definition.get("closed", ())
+    )
+    spans: list[tuple[datetime, datetime, str]] = []
+    for start, end, why in closed:
+        if spans and (spans[-1][1], spans[-1][2]) == (start, why):
+            start = spans.pop()[0]
+        spans.append((start, end, why))
+    return [
+        (_span_text(start, end), why) for start, end, why in spans if end > datetime.combine(since, time())
+    ]
+
+
+def _span_text(start: datetime, end: datetime) -> str:
+    if f"{start:%T}{end:%T}" != "00:00:00" * 2:
+        return f"{start:%a %F %H:%M} to {end:%a %F %H:%M}"
+    last = end - timedelta(days=1)
+    return f"{start:%a %F}" if start == last else f"{start:%a %F} to {last:%a %F}"
+
+
+@command.command("list")
+@node_option
+@json_option
+def list_command(addresses: list[str], as_json: bool) -> None:
+    """List calendars, and which schedules go by them."""
+    found = call_with_advice(addresses, lambda client: client.calendars.list())
+    if as_json:
+        print_json([each.raw for each in found])
+        return
+    if not found:
+        note("no calendars yet; make one with: thaiyyal-node calendars put NAME --open MON-FRI --country DE")
+        return
+    print_table(
+        ("CALENDAR", "OPEN", "CLOSED", "UNTIL", "CHANGED", "SCHEDULES"),
+        [
+            (
+                each.name,
+                _open_text(each),
+                len(each.definition.get("closed", ())),
+                each.definition.get("until", ""),
+                age_text(each.changed_at),
+                abbreviate_list(each.schedules),
+            )
+            for each in found
+        ],
+        drops=("CHANGED",),
+    )
+
+
+@command.command("show")
+@calendar_argument
+@node_option
+@json_option
+def show_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Show the closed days that are still to come; with --json all."""
+    calendar = call_with_advice(addresses, lambda client: client.calendars.get(name))
+    if as_json:
+        print_json(calendar.raw)
+        return
+    note(_sentence(calendar))
+    if calendar.schedules:
+        note(f"schedules that go by it: {abbreviate_list(calendar.schedules)}")
+    rows = _closed_rows(calendar, _today())
+    if rows:
+        print_table(("CLOSED", "ABOUT"), rows)
+
+
+@command.command("delete")
+@calendar_argument
+@change_request_options
+@node_option
+def delete_command(name: str, addresses: list[str]) -> None:
+    """Forget a calendar that no schedule goes by."""
+    call_with_advice(addresses, lambda client: client.calendars.delete(name))
+    note("deleted")

@@ -1,0 +1,278 @@
+"""Events of iCalendar (RFC 5545) as times at which something is closed.
+
+An event of whole days closes them, also one that is marked as free, as holidays mostly are. One from a time to a time
+closes that time, unless it is free. Cancelled events and what Google calls observances close nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import date, datetime, time, timedelta, tzinfo
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from cli.triggers.ics_recurrence import IcsRule, never_occurs, occurrence_days
+
+PROPERTIES: Final = frozenset((
+    "UID", "SUMMARY", "DESCRIPTION", "STATUS", "TRANSP", "X-MICROSOFT-CDO-BUSYSTATUS", "DTSTART", "DTEND", "DURATION",
+    "RRULE", "EXRULE", "RDATE", "EXDATE", "RECURRENCE-ID",
+))  # fmt: skip
+"""What is read of an event."""
+
+_DAY: Final = timedelta(days=1)
+_MINUTE: Final = timedelta(minutes=1)
+_WEEKDAYS: Final = ("MO", "TU", "WE", "TH", "FR", "SA", "SU")
+
+
+class InvalidIcsEvent(Exception):
+    """An event cannot be read. The text says why, and does not name it."""
+
+
+class ClosedPeriod(NamedTuple):
+    """Closed from a time to a time, on the clocks of whoever asks. Whole days go from midnight to midnight."""
+
+    start: datetime
+    end: datetime
+    why: str = ""
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether it is made of whole days."""
+        return self.start.time() == self.end.time() == time()
+
+
+class IcsRecurrence(NamedTuple):
+    """When an event comes again."""
+
+    rule: IcsRule
+    times: int | None  # with the first one
+    last: date | None
+
+
+@dataclass(frozen=True, slots=True)
+class IcsEvent:
+    """One event and its repetitions. Its times are on its own clocks."""
+
+    uid: str
+    description: str
+    first: ClosedPeriod
+    zone: tzinfo | None  # of its clocks; None: any
+    calendar_zone: tzinfo | None  # on whose clocks its calendar shows it
+    has_unknown_zone: bool  # its times are those of one that only the file knows
+    repeats: tuple[IcsRecurrence, ...]
+    added: tuple[ClosedPeriod, ...]
+    removed: frozenset[date]  # times; a date without a time: all that begin on it
+    replaces: date | None  # another one with the same uid, by its time
+    ignored_reason: str  # why it closes nothing, for people; "": it does
+
+    @property
+    def is_endless(self) -> bool:
+        """Whether it comes again for ever."""
+        return any(repeat.times is None and repeat.last is None for repeat in self.repeats)
+
+    def closures(self, replaced: Iterable[date], *, since: date, last: date) -> Iterator[ClosedPeriod]:
+        """Those that may touch the days from `since` to `last`. `replaced`: times of which other events tell."""
+        removed = self.removed | _removed(replaced, self.first, self.zone)
+        for closure in dict.fromkeys((*self._once(), *self._repeated(since, last))):
+            if closure.start not in removed and closure.start.date() not in removed:
+                yield closure
+
+    def _once(self) -> Iterator[ClosedPeriod]:
+        begin = self.first.start.date()
+        if all(repeat.last is None or repeat.last >= begin for repeat in self.repeats):
+            yield self.first  # else all were deleted, by an end that is before the beginning
+        yield from self.added
+
+    def _repeated(self, since: date, last: date) -> Iterator[ClosedPeriod]:
+        start, end, why = self.first
+        begin = start.date()
+        for rule, times, until in self.repeats:
+            until = last if until is None else min(last, until)
+            if times is None:
+                found = occurrence_days(rule, begin, since=max(begin, since - (end - start)), last=until)
+            else:
+                after = (day for day in occurrence_days(rule, begin, since=begin, last=until) if day != begin)
+                found = islice(after, max(0, times - 1))
+            yield from (ClosedPeriod(start + (day - begin), end + (day - begin), why) for day in found)
+
+
+def read_event(raw: Any, home: tzinfo | None) -> IcsEvent:
+    """An event as `icalendar` gives it. `home`: the zone of its calendar, where that is known. Raises EventWrong."""
+    start = _date_property(raw, "DTSTART")
+    if start is None:
+        raise InvalidIcsEvent("has no beginning (DTSTART)")
+    zone = start_zone = start.tzinfo if isinstance(start, datetime) else None
+    if zone is None or str(zone) == "UTC":
+        zone = home or zone  # programs write in UTC what people have typed on their own clocks
+    first = _closure(start, _end(raw, start, zone), zone, _line(raw, "SUMMARY"))
+    if first.is_whole and str(start_zone) == "UTC" and first.start == wall_time(start, None):
+        zone = None  # days that are written as times in UTC; its other dates are written so, too
+    if _values(raw, "EXRULE"):
+        raise InvalidIcsEvent(
+            "leaves days out by a rule (EXRULE), which is not supported: delete them one by one"
+        )
+    replaces = _date_property(raw, "RECURRENCE-ID")
+    if replaces is not None and _values(raw, "RECURRENCE-ID")[0].params.get("RANGE"):
+        raise InvalidIcsEvent(
+            "changes all later ones (RANGE), which is not supported: make it an event of its own"
+        )
+    return IcsEvent(
+        uid=_line(raw, "UID"),
+        description=_line(raw, "DESCRIPTION"),
+        first=first,
+        zone=zone,
+        calendar_zone=home or zone,
+        has_unknown_zone=not first.is_whole
+        and start_zone is None
+        and "TZID" in _values(raw, "DTSTART")[0].params,
+        repeats=tuple(_repeat(rule, first, zone) for rule in _values(raw, "RRULE")),
+        added=tuple(_added(raw, first, zone)),
+        removed=_removed((each.dt for dates in _values(raw, "EXDATE") for each in dates.dts), first, zone),
+        replaces=replaces,
+        ignored_reason=_ignored_reason(raw, first),
+    )
+
+
+def wall_time(moment: date, zone: tzinfo | None) -> datetime:
+    """What the clocks of the zone show; without one, what the moment itself says. Of a day, its midnight."""
+    if not isinstance(moment, datetime):
+        return datetime.combine(moment, time())
+    if moment.tzinfo is not None and zone is not None:
+        moment = moment.astimezone(zone)
+    return moment.replace(tzinfo=None)
+
+
+def to_minutes(start: datetime, end: datetime, why: str = "") -> ClosedPeriod:
+    """Calendars know no seconds. What ends at 23:59 ends with the day."""
+    start = start.replace(second=0, microsecond=0)
+    if end > start and (end.second or end.microsecond or (end.hour, end.minute) == (23, 59)):
+        end = end.replace(second=0, microsecond=0) + _MINUTE
+    return ClosedPeriod(start, end, why)
+
+
+def _closure(start: date, end: date, zone: tzinfo | None, why: str) -> ClosedPeriod:
+    as_written = to_minutes(wall_time(start, None), wall_time(end, None), why)
+    if as_written.is_whole:  # also where programs write days as times in UTC
+        return as_written
+    return to_minutes(wall_time(start, zone), wall_time(end, zone), why)
+
+
+def _end(raw: Any, start: date, zone: tzinfo | None) -> date:
+    """Not a part of the event any more."""
+    end, length = _date_property(raw, "DTEND"), next(iter(_values(raw, "DURATION")), None)
+    if end is None:
+        is_day = not isinstance(start, datetime)
+        return start + (length.dt if length is not None else _DAY if is_day else timedelta())
+    if wall_time(end, zone) < wall_time(start, zone):
+        raise InvalidIcsEvent("ends before it begins")
+    if end == start and not isinstance(start, datetime):
+        return start + _DAY  # some programs write the last day
+    return end
+
+
+def _added(raw: Any, first: ClosedPeriod, zone: tzinfo | None) -> Iterator[ClosedPeriod]:
+    for dates in _values(raw, "RDATE"):
+        for each in dates.dts:
+            begin, end = each.dt if isinstance(each.dt, tuple) else (each.dt, first.end - first.start)
+            start = wall_time(begin, zone)
+            end = start + end if isinstance(end, timedelta) else wall_time(end, zone)
+            yield to_minutes(start, end, first.why)
+
+
+def _removed(moments: Iterable[date], first: ClosedPeriod, zone: tzinfo | None) -> frozenset[date]:
+    """Of an event of whole days only days can be removed, however they are written."""
+    return frozenset(
+        wall_time(moment, zone).date()
+        if first.is_whole or not isinstance(moment, datetime)
+        else wall_time(moment, zone)
+        for moment in moments
+    )
+
+
+def _ignored_reason(raw: Any, first: ClosedPeriod) -> str:
+    if _line(raw, "STATUS").upper() == "CANCELLED":
+        return "cancelled"
+    if first.start == first.end:
+        return "have no end"
+    if any("Google" in line for line in _text(raw, "DESCRIPTION").splitlines()[1:]):
+        return "are observances"  # the second line says, in any language, where to hide such days
+    is_free = _line(raw, "TRANSP").upper() == "TRANSPARENT" or (
+        _line(raw, "X-MICROSOFT-CDO-BUSYSTATUS").upper() == "FREE"
+    )
+    return "are marked as free" if is_free and not first.is_whole else ""
+
+
+def _repeat(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> IcsRecurrence:
+    """Raises EventWrong."""
+    every: Any = next(iter(rule.get("FREQ", [])), "")
+    if every not in ("YEARLY", "MONTHLY", "WEEKLY", "DAILY"):
+        raise InvalidIcsEvent(
+            f"repeats {every or 'by a rule that cannot be read'}: write a rule of days or longer"
+        )
+    times = {"BYHOUR": first.start.hour, "BYMINUTE": first.start.minute, "BYSECOND": 0}
+    if any(rule.get(name, [value]) != [value] for name, value in times.items()) or "RSCALE" in rule:
+        raise InvalidIcsEvent(
+            "repeats by a rule (BYHOUR, RSCALE …) that is not supported: write its dates instead"
+        )
+
+    def numbers(name: str) -> frozenset[int]:
+        return frozenset(int(each) for each in rule.get(name, []))
+
+    read = IcsRule(
+        every,
+        interval=max(1, next(iter(rule.get("INTERVAL", [])), 1)),
+        months=numbers("BYMONTH"),
+        month_days=numbers("BYMONTHDAY"),
+        year_days=numbers("BYYEARDAY"),
+        weeks=numbers("BYWEEKNO"),
+        weekdays=frozenset(
+            (each.relative or 0, _WEEKDAYS.index(each.weekday)) for each in rule.get("BYDAY", [])
+        ),
+        positions=numbers("BYSETPOS"),
+        week_start=_WEEKDAYS.index(str(rule.get("WKST", ["MO"])[0])),
+    )
+    if never_occurs(read, first.start.date()):
+        raise InvalidIcsEvent(f"repeats on days that never come ({rule.to_ical().decode()})")
+    return IcsRecurrence(read, next(iter(rule.get("COUNT", [])), None), _last_start_day(rule, first, zone))
+
+
+def _last_start_day(rule: Any, first: ClosedPeriod, zone: tzinfo | None) -> date | None:
+    """The last day on which it may begin."""
+    until = next(iter(rule.get("UNTIL", [])), None)
+    if until is None:
+        return None
+    shown = wall_time(until, zone)
+    is_exact = isinstance(until, datetime) and (until.tzinfo is None or zone is not None)
+    return shown.date() - (_DAY if is_exact and shown.time() < first.start.time() else timedelta())
+
+
+def _values(raw: Any, name: str) -> list[Any]:
+    """Of a property that may be there several times. An empty one is none. Raises EventWrong for what is not read."""
+    from icalendar.prop import vBroken
+
+    found = raw.get(name, [])
+    values = found if isinstance(found, list) else [found]
+    for value in values:
+        if isinstance(value, vBroken) and value.strip():
+            raise InvalidIcsEvent(f"{name} cannot be {value.strip()[:60]!r}")
+    return [value for value in values if not isinstance(value, vBroken)]
+
+
+def _date_property(raw: Any, name: str) -> date | None:
+    values = _values(raw, name)
+    if not values:
+        return None
+    moment = values[0].dt
+    if not isinstance(moment, date):
+        raise InvalidIcsEvent(f"{name} is no date")
+    return moment
+
+
+def _text(raw: Any, name: str) -> str:
+    return str(next(iter(_values(raw, name)), ""))
+
+
+def _line(raw: Any, name: str) -> str:
+    """The first line of a text, without doubled blanks."""
+    return " ".join(_text(raw, name).strip().partition("\n")[0].split())

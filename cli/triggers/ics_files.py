@@ -1,0 +1,266 @@
+"""Closing days out of .ics files, as calendars, schools and sites with holidays save them.
+
+`icalendar` reads the properties of each event; it comes with `thaiyyal-node[calendars]`. An event that cannot be read
+is refused by its name: a day that is missing here is one on which something runs.
+"""
+
+from __future__ import annotations
+
+import re
+import warnings
+from collections import defaultdict
+from collections.abc import Iterable
+from datetime import date, timedelta, tzinfo
+from typing import Final, NamedTuple, NoReturn
+
+from cli.common import exits
+from cli.common.files import file_bytes_max, file_value
+from cli.triggers.ics_events import PROPERTIES, ClosedPeriod, IcsEvent, InvalidIcsEvent, read_event, wall_time
+from cli.ui.output import abbreviate_list
+from node.language.loading.source import encoding_of
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.time_zones import zone_of
+
+# Before equal ones are one: far more than a calendar takes, and still a matter of seconds.
+closures_max: Final = 100_000
+
+_FOLD: Final = re.compile(rb"(?:\r{0,2}\n|\r)[ \t]")  # also where a program on Windows has doubled the \r
+_PROPERTY_LINE: Final = re.compile(r'([^:;]*)(?:;(?:"[^"]*"|[^":])*)?:(.*)')
+"""A property and its value. What is said of it may have a colon in quotes."""
+_URL: Final = re.compile(r"(?:https?|webcal)://(.+)", re.IGNORECASE)
+_OTHER_FILE_TYPES: Final = (
+    (b"<", "is a web page, perhaps one to log in: download the calendar again"),
+    (b"PK\3\4", "is a ZIP archive: unpack it, and give the .ics files in it"),
+    (b"\x1f\x8b", "is compressed: unpack it with gunzip"),
+)
+
+
+class IcsClosures(NamedTuple):
+    """What a file has."""
+
+    closures: list[ClosedPeriod]
+    last: date | None  # the last day that is given as such
+    is_endless: bool  # others come again for ever
+    notes: list[str]  # for people
+
+
+class _Calendar(NamedTuple):
+    """A VCALENDAR."""
+
+    properties: dict[str, str]
+    events: list[list[str]]  # their lines
+
+
+def read_closures(path: str, *, since: date, last: date, zone: tzinfo | None = None) -> IcsClosures:
+    """What a file closes from the day `since` to the day `last`. `zone`: turn its times into those of other clocks.
+
+    Raises exits.Stop with the cause and what to do.
+    """
+    text, notes = _read_text(path)
+    events = _events(path, _calendars(path, text), zone)
+    common_zone = _common_zone(path, events)
+    if common_zone is not None:
+        more = (
+            "; --zone Europe/Berlin turns them into those of Berlin"
+            if zone is None and str(common_zone) == "UTC"
+            else ""
+        )
+        notes.append(
+            f"{path}: times are those of {common_zone}, and count on the clocks of each schedule's zone{more}"
+        )
+    replaced: dict[str, list[date]] = defaultdict(list)
+    for event in events:
+        if event.replaces is not None:
+            replaced[event.uid].append(event.replaces)
+    begin, end = wall_time(since, None), wall_time(last, None) + timedelta(days=1)
+    found: list[ClosedPeriod] = []
+    closing = [event for event in events if not event.ignored_reason]
+    dated = [event.first.start.date() for event in events if not event.is_endless]
+    for event in closing:
+        others = () if event.replaces is not None else replaced[event.uid]
+        for closure in event.closures(others, since=since, last=last):
+            converted = _convert_zone(closure, event.zone, common_zone)
+            if converted.start < end and converted.end > begin:
+                found.append(
+                    ClosedPeriod(max(converted.start, begin), min(converted.end, end), converted.why)
+                )
+            if not event.is_endless:
+                dated.append(converted.start.date())
+        if len(found) > closures_max:
+            _refuse(path, f"has more than {closures_max:,} closed times")
+    notes += (
+        _unknown_zone_notes(path, closing, zone)
+        + _ignored_event_notes(path, events)
+        + _regional_holiday_notes(path, closing)
+    )
+    return IcsClosures(found, max(dated, default=None), any(event.is_endless for event in closing), notes)
+
+
+def _events(path: str, calendars: Iterable[_Calendar], target_zone: tzinfo | None) -> list[IcsEvent]:
+    try:
+        import icalendar
+    except ImportError:
+        text = (
+            f"{path}: .ics files need the package icalendar: "
+            "thaiyyal-node python -m pip install 'thaiyyal-node[calendars]'"
+        )
+        raise exits.Stop(text, exits.USAGE) from None
+    events: list[IcsEvent] = []
+    wrong: list[str] = []
+    for properties, blocks in calendars:
+        home = target_zone or _named_zone(properties.get("X-WR-TIMEZONE", ""))
+        for lines in blocks:
+            with warnings.catch_warnings(action="ignore"):  # about names of zones
+                raw = icalendar.Event.from_ical("\n".join(("BEGIN:VEVENT", *lines, "END:VEVENT")))
+            try:
+                events.append(read_event(raw, home))
+            except InvalidIcsEvent as error:
+                wrong.append(f"{_describe_event(lines)}: {error}")
+    if wrong:
+        more = f"; {len(wrong) - 3} more cannot be read" if len(wrong) > 3 else ""
+        _refuse(path, f"{'; '.join(wrong[:3])}{more}. Correct or delete what cannot be read")
+    return events
+
+
+def _named_zone(name: str) -> tzinfo | None:
+    """That of a calendar. UTC is what programs write that know none."""
+    try:
+        return zone_of(name) if name not in ("", "UTC", "Etc/UTC", "GMT") else None
+    except ExpressionError:
+        return None
+
+
+def _common_zone(path: str, events: Iterable[IcsEvent]) -> tzinfo | None:
+    """On which clocks all times of a file are given. None: on any."""
+    timed = [
+        event
+        for event in events
+        if not event.ignored_reason and not event.first.is_whole and event.zone is not None
+    ]
+    if not timed:
+        return None
+    named = [event.calendar_zone for event in timed if str(event.calendar_zone) != "UTC"]
+    common_zone = named[0] if named else timed[0].calendar_zone
+    for event in timed:
+        own, common = (
+            _convert_zone(event.first, event.zone, each) for each in (event.calendar_zone, common_zone)
+        )
+        if str(event.calendar_zone) != "UTC" and own != common:
+            _refuse(
+                path,
+                f"has times of {common_zone} and of {event.calendar_zone}; "
+                f"say on whose clocks they are to be: --zone {common_zone}",
+            )
+    return common_zone
+
+
+def _convert_zone(closure: ClosedPeriod, zone: tzinfo | None, common_zone: tzinfo | None) -> ClosedPeriod:
+    if closure.is_whole or zone is None or common_zone is None:
+        return closure
+    start, end = (wall_time(each.replace(tzinfo=zone), common_zone) for each in closure[:2])
+    return ClosedPeriod(start, end, closure.why)
+
+
+def _unknown_zone_notes(path: str, events: Iterable[IcsEvent], target_zone: tzinfo | None) -> list[str]:
+    """Times that no other clocks can show: refused where somebody wants that."""
+    names = [event.first.why for event in events if event.has_unknown_zone]
+    if not names:
+        return []
+    what = f"times of a zone that only this file knows: {abbreviate_list(names)}"
+    if target_zone is not None:
+        _refuse(path, f"--zone cannot turn {what}; leave out --zone")
+    return [f"{path}: they stay as they are written, {what}"]
+
+
+def _ignored_event_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
+    """What somebody may miss."""
+    names: dict[str, list[str]] = defaultdict(list)
+    for event in events:
+        if event.ignored_reason and event.ignored_reason != "cancelled":
+            names[event.ignored_reason].append(event.first.why)
+    return [f"{path}: not closed, since they {why}: {abbreviate_list(each)}" for why, each in names.items()]
+
+
+def _regional_holiday_notes(path: str, events: Iterable[IcsEvent]) -> list[str]:
+    """Google's calendars of a country have the holidays of its parts: `Public holiday`, `Public holiday in Bavaria`."""
+    kinds = {event.description for event in events if event.uid.endswith("@google.com") and event.description}
+    parts = [
+        event.first.why for event in events if any(event.description.startswith(f"{kind} ") for kind in kinds)
+    ]
+    if not parts:
+        return []
+    return [
+        f"{path}: holidays of a part of the country close, too: "
+        f"{abbreviate_list(parts)}; --country has those of one part"
+    ]
+
+
+def _read_text(path: str) -> tuple[str, list[str]]:
+    """With \\n at the end of each line, which is whole."""
+    url = _URL.fullmatch(path)
+    if url is not None:
+        text = (
+            f"{path} is an address: save what it has first, with curl -fLo closing-days.ics https://{url[1]}"
+        )
+        raise exits.Stop(text, exits.USAGE)
+    content = bytes(file_value(path))
+    if len(content) > file_bytes_max:
+        _refuse(path, f"is larger than {file_bytes_max} bytes")
+    for beginning, what in _OTHER_FILE_TYPES:
+        if content.lstrip().removeprefix(b"\xef\xbb\xbf").startswith(beginning):
+            _refuse(path, what)
+    encoding, mark_length = encoding_of(content)
+    content = content[mark_length:]
+    notes = []
+    if encoding == "utf-8":
+        content = _FOLD.sub(b"", content)  # may be in the middle of a character
+    try:
+        text = content.decode(encoding)
+    except UnicodeDecodeError:
+        text = content.decode("cp1252", "replace")
+        notes.append(f"{path}: it is not UTF-8, so it was read as Windows-1252: have a look at its accents")
+    text = re.sub(r"\r{0,2}\n|\r", "\n", text)
+    return (text if encoding == "utf-8" else re.sub(r"\n[ \t]", "", text)), notes
+
+
+def _calendars(path: str, text: str) -> list[_Calendar]:
+    """All of a file, whose end must be there. What is within an event, such as an alarm, is left out."""
+    calendars: list[_Calendar] = []
+    inside: list[str] = []
+    for line in text.split("\n"):
+        name, _, value = line.rstrip().partition(":")
+        name, kind = name.strip().upper(), value.strip().upper()
+        if name == "BEGIN":
+            inside.append(kind)
+            if kind == "VCALENDAR" or not calendars:
+                calendars.append(_Calendar({}, []))
+            if kind == "VEVENT":
+                calendars[-1].events.append([])
+        elif not inside:
+            if name:
+                _refuse(path, f"is no calendar: it has {line[:40]!r} where BEGIN:VCALENDAR is expected")
+        elif name == "END":
+            begun = inside.pop()
+            if begun != kind:
+                _refuse(path, f"END:{kind} is where a {begun} has not ended: download the calendar again")
+        elif inside[-1] == "VEVENT":
+            if name.partition(";")[0] in PROPERTIES:
+                calendars[-1].events[-1].append(line.rstrip())
+        elif inside[-1] == "VCALENDAR":
+            calendars[-1].properties[name.partition(";")[0]] = value.strip()
+    if inside:
+        _refuse(path, f"breaks off: END:{inside[-1]} is missing. Download the calendar again")
+    if not any(calendar.events for calendar in calendars):
+        _refuse(path, "has no events, and closes nothing" if calendars else "is empty")
+    return calendars
+
+
+def _describe_event(lines: Iterable[str]) -> str:
+    """Of an event that cannot be read."""
+    parts = (_PROPERTY_LINE.match(line) for line in reversed([*lines]))
+    found = {part[1].upper(): part[2] for part in parts if part is not None}
+    return f"event {found.get('SUMMARY', '')[:60]!r} ({found.get('DTSTART', 'without a date')[:20]})"
+
+
+def _refuse(path: str, what: str) -> NoReturn:
+    raise exits.Stop(f"{path}: {what}", exits.NOT_OK)

@@ -1,0 +1,124 @@
+"""Schedules that messages start: `schedules begin`, dry runs, and how a trigger stands, for people."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from typing import Final
+
+import click
+
+from cli.common.approval_options import change_request_options
+from cli.common.options import json_option, node_option
+from cli.triggers.arguments import call_with_advice, name_argument
+from cli.ui.output import age_text, note, print_json, print_table, report_result
+from cli.ui.wait_notices import waiting_for
+from thaiyyal.api.triggers.message_triggers import DryRunStart, MessageTriggerStatus, Partition
+from thaiyyal.api.triggers.schedules import Schedule
+from thaiyyal.client import Client
+
+_POLLS_MAX, _POLL_INTERVAL_S = 30, 0.25
+_PARTITIONS_SHOWN: Final = 32
+
+
+@click.command()
+@name_argument
+@click.argument("at", metavar="[WHERE]", required=False)
+@click.option(
+    "--position", metavar="TEXT", help="Instead of WHERE: behind this position, as `show` prints it."
+)
+@click.option("--partition", metavar="NAME", help="Only this one.")
+@click.option("--dry-run", is_flag=True, help="Only show what the first ten messages from WHERE would start.")
+@change_request_options
+@node_option
+@json_option
+def begin_command(
+    name: str,
+    at: str | None,
+    position: str | None,
+    partition: str | None,
+    dry_run: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Let a trigger go on elsewhere: messages start again, or are passed over.
+
+    WHERE is `earliest`, `latest`, or what else its package takes, such as a time.
+    """
+    if (at is None) == (position is None):
+        raise click.UsageError("give WHERE (earliest, latest, …) or --position, one of the two")
+    if dry_run:
+        if position is not None or partition is not None:
+            raise click.UsageError("--dry-run goes with WHERE alone")
+        print_dry_run(
+            call_with_advice(addresses, lambda client: client.schedules.dry_run(name, at=at)), as_json=as_json
+        )
+        return
+    schedule = call_with_advice(
+        addresses, lambda client: client.schedules.begin(name, at, position=position, partition=partition)
+    )
+    text = f"{name} goes on " + (f"from {at}" if at else f"behind {position}")
+    report_result(text + (", once it is resumed" if schedule.paused else ""), schedule.raw, as_json=as_json)
+
+
+def print_dry_run(found: Sequence[DryRunStart], *, as_json: bool) -> None:
+    """A row for each execution."""
+    if as_json:
+        print_json({"items": list(map(asdict, found))})
+        return
+    if not found:
+        note("no message waits; where the server keeps earlier ones, begin at `earliest`")
+        return
+    rows: list[tuple[str, str, str]] = []
+    for each in found:
+        shown = json.dumps(each.event if each.inputs is None else each.inputs, ensure_ascii=False)
+        texts = each.refused, f"not shown: {each.withheld}" if each.withheld else shown
+        location = " at ".join(filter(None, (each.partition, each.position))) or str(len(rows) + 1)
+        rows.append((location, "fail" if each.refused else "start", "; ".join(filter(None, texts))))
+    print_table(("MESSAGE", "WOULD", "DETAIL"), rows)
+    note("nothing was started or changed; --json has the whole messages")
+
+
+async def wait_for_trigger(client: Client, schedule: Schedule) -> Schedule:
+    """When its trigger reads or fails, or after some seconds: a wrong password is told at once."""
+    with waiting_for(f"the trigger of {schedule.name} to connect"):
+        for _ in range(_POLLS_MAX):
+            if schedule.trigger is None or schedule.trigger.state != "starting":
+                break
+            await asyncio.sleep(_POLL_INTERVAL_S)
+            schedule = await client.schedules.get(schedule.name)
+    return schedule
+
+
+def state_text(found: MessageTriggerStatus | Partition) -> str:
+    """`held back`"""
+    return found.state.replace("_", " ")
+
+
+def throughput_text(found: MessageTriggerStatus | Partition) -> str:
+    """`12.5 messages/s, 300 behind`, and what is in its way."""
+    behind = "" if found.behind is None else f", {found.behind:,} behind"
+    return (f"{found.why}; " if found.why else "") + f"{found.rate_per_s:g} messages/s{behind}"
+
+
+def trigger_lines(trigger: MessageTriggerStatus) -> list[str]:
+    """All that is known of one."""
+    lines = [] if trigger.state == "paused" else [f"{state_text(trigger)}: {throughput_text(trigger)}"]
+    again = f", {trigger.repeated:,} came again" if trigger.repeated else ""
+    lines.append(f"{trigger.messages:,} taken, {trigger.refused:,} refused{again}; by {trigger.package}")
+    lines += [f"warning: {each}" for each in trigger.warnings]
+    for each in trigger.partitions[:_PARTITIONS_SHOWN]:
+        texts = [f"on {each.node}" if each.node else "", f"position {each.position}" if each.position else ""]
+        if len(trigger.partitions) > 1:
+            texts += [state_text(each), f"{each.behind:,} behind" if each.behind else ""]
+        if text := ", ".join(filter(None, texts)):
+            lines.append(f"partition {each.name}: {text}" if each.name else text)
+    if len(trigger.partitions) > _PARTITIONS_SHOWN:
+        lines.append(f"--json has all {len(trigger.partitions)} partitions")
+    if (error := trigger.last_error) is not None and error["message"] != trigger.why:
+        lines.append(f"last error, on {error['node']} {age_text(error['at'])}: {error['message']}")
+    for refused in trigger.last_refused[:3]:
+        lines.append(f"refused {age_text(refused['at'])}, {refused['execution_id']}: {refused['reason']}")
+    return lines

@@ -1,0 +1,154 @@
+"""Due times and what became of them as lines for people. Times stand on the clocks of their schedule, as they came."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+
+from rich.text import Text
+
+from cli.ui.output import COLOURS, age_text
+from thaiyyal.api.triggers.schedules import Schedule, ScheduledTime, ScheduleLogEntry
+
+_COLOURS = {**COLOURS, "missed": "red", "refused": "red"}
+
+
+def clock_text(time: str) -> str:
+    """`Fri 2026-12-25 02:00` of a time with an offset: what a clock on the wall shows."""
+    moment = datetime.fromisoformat(time)
+    return f"{moment:%a %F %H:%M:%S}" if moment.second else f"{moment:%a %F %H:%M}"
+
+
+def scheduled_time_rows(scheduled_times: Sequence[ScheduledTime]) -> list[tuple[str, str]]:
+    """Each with what is odd about it: closed, moved, or beside a clock change."""
+    rows = []
+    for before, scheduled in zip((None, *scheduled_times), scheduled_times, strict=False):
+        texts = [
+            f"skipped: {scheduled.closed}" if scheduled.closed else "",
+            f"moved {scheduled.moved}" if scheduled.moved else "",
+            scheduled.note,
+        ]
+        if before is not None and not (scheduled.note or before.note):
+            texts.append(_clock_change(before.time, scheduled.time))
+        if scheduled.starts_at is not None and not scheduled.moved and not scheduled.closed:
+            texts.append(f"starts at {datetime.fromisoformat(scheduled.starts_at):%H:%M:%S}")
+        rows.append((clock_text(scheduled.time), "; ".join(filter(None, texts))))
+    return rows
+
+
+def next_text(scheduled_times: Sequence[ScheduledTime]) -> str:
+    """`next: Tue 2027-01-05 02:00 (skipped: Epiphany)` of the first one; empty: there is none."""
+    if not scheduled_times:
+        return ""
+    [(time, detail)] = scheduled_time_rows(scheduled_times[:1])
+    return f"next: {time} ({detail})" if detail else f"next: {time}"
+
+
+def _clock_change(before: str, after: str) -> str:
+    """People wonder why a run in UTC, or in their own zone, comes an hour earlier from then on."""
+    offsets = [datetime.fromisoformat(time).utcoffset() or timedelta() for time in (before, after)]
+    minutes = round((offsets[1] - offsets[0]).total_seconds() / 60)
+    if not minutes:
+        return ""
+    size = f"{abs(minutes) // 60} h" if minutes % 60 == 0 else f"{abs(minutes)} min"
+    return f"the clocks have gone {'forward' if minutes > 0 else 'back'} {size}"
+
+
+def decision_rows(decisions: Iterable[ScheduleLogEntry]) -> list[tuple[str, Text, str]]:
+    """Due time, what became of it, and why. Of several that say the same the last one, with their number."""
+    rows = []
+    for line in decisions:
+        what, texts = line.what, [line.reason]
+        if line.count > 1:
+            what += f" ×{line.count}"
+            texts = [f"from {clock_text(line.time)} on: {line.reason}"]
+        if line.execution_id is not None:
+            texts = [f"{line.status or 'under way'} {line.execution_id}", line.reason]
+            texts += [f"by {line.by}"] if line.by and line.backfill is None else []
+            texts += ["a backfill"] if line.backfill is not None else []
+        elif line.delivery is not None:
+            texts.append(f"delivery {line.delivery}")
+        colour = _COLOURS.get(line.status or line.what, "")
+        rows.append(
+            (clock_text(line.until or line.time), Text(what, style=colour), ", ".join(filter(None, texts)))
+        )
+    return rows
+
+
+def recovery_hints(schedule: Schedule, decisions: Sequence[ScheduleLogEntry]) -> list[str]:
+    """Commands for the newest decision, if it should have gone well, or for the run that waits and is in its way."""
+    newest = decisions[0]
+    started = next((each for each in decisions if each.what == "started"), None)
+    if schedule.waiting and started is not None and started.status is None:
+        return [f"what it waits for: thaiyyal-node why {started.execution_id}"]
+    refused = next((each.execution_id for each in decisions if each.what == "refused"), None)
+    if refused is not None and all(each.delivery != refused for each in decisions):
+        return [
+            f"the refused message: thaiyyal-node get {refused}",
+            f"again, once schedule or workflow are mended: thaiyyal-node schedules run {schedule.name} "
+            f"--delivery {refused}",
+        ]
+    if newest.status == "failed":
+        run = newest.execution_id
+        return [f"why: thaiyyal-node get {run}", f"again: thaiyyal-node retry {run}"]
+    again = f"thaiyyal-node schedules run {schedule.name}"
+    if newest.delivery is not None and newest.execution_id is None:
+        return [f"take it after all: {again} --delivery {newest.delivery}"]
+    if newest.what == "missed":
+        time = (newest.until or newest.time)[:19].removesuffix(":00")
+        return [f"start it after all: {again} --time {time}"]
+    return []
+
+
+def last_text(schedule: Schedule) -> str:
+    """`completed 3 h ago`: the last decision."""
+    without, run = schedule.last_without_run, schedule.last_run
+    if without is not None:
+        return f"{without.what} {age_text(without.until or without.time)}"
+    if run is None:
+        return ""
+    return f"{run.status} {age_text(run.ended_at)}" if run.ended_at else f"started {age_text(run.time)}"
+
+
+def time_until_text(time: str, now: datetime) -> str:
+    """`in 3 h`: the same in every zone."""
+    seconds = (datetime.fromisoformat(time) - now).total_seconds()
+    for size, unit in ((86400, "d"), (3600, "h"), (60, "min")):
+        if seconds >= size:
+            return f"in {seconds / size:.0f} {unit}"
+    return f"in {seconds:.0f} s" if seconds >= 1 else "now"
+
+
+def starts_text(scheduled_times: Sequence[ScheduledTime], now: datetime) -> str:
+    """When the first one may start: `in 3 h`; `in 3 h (closed)` if it will be skipped then; empty: there is none."""
+    if not scheduled_times:
+        return ""
+    text = time_until_text(scheduled_times[0].starts_at or scheduled_times[0].time, now)
+    return f"{text} (closed)" if scheduled_times[0].closed else text
+
+
+def backlog_text(schedule: Schedule) -> str:
+    """Describe the backlog of a schedule. Return an empty string if it has none."""
+    if not schedule.backlog:
+        return ""
+    runs = "1 run starts" if schedule.backlog == 1 else f"{schedule.backlog} runs start"
+    return f"backlog: {runs} {'after `resume`' if schedule.paused else 'in order of arrival'}"
+
+
+def schedule_status_lines(schedule: Schedule) -> list[str]:
+    """What is to be known of one beside its due times, a sentence each."""
+    lines = []
+    if schedule.paused is not None:
+        reason = f": {schedule.paused['reason']}" if schedule.paused["reason"] else ""
+        lines.append(f"paused by {schedule.paused['by']} {age_text(schedule.paused['since'])}{reason}")
+    if schedule.at_risk:
+        lines.append(f"at risk: {schedule.at_risk}")
+    if schedule.failures:
+        lines.append(
+            "the last run failed" if schedule.failures == 1 else f"the last {schedule.failures} runs failed"
+        )
+    if schedule.backlog:
+        lines.append(backlog_text(schedule))
+    if waiting := schedule.waiting - schedule.backlog:
+        lines.append(f"{waiting} {'run waits' if waiting == 1 else 'runs wait'}")
+    return lines

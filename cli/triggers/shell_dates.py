@@ -1,0 +1,112 @@
+"""`date +%F` and the like in a command, as an expression over the due time of a schedule."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from pathlib import PurePath
+from typing import Final, NamedTuple
+
+from cli.triggers.shell_words import UnsupportedShellSyntax, read_command
+from node.features.triggers.recurrence.errors import WhenInvalid
+from node.features.triggers.recurrence.zones import read_zone
+
+_FORMAT_SHORTHANDS: Final = {"F": "%Y-%m-%d", "D": "%m/%d/%y", "R": "%H:%M"}
+# The same in every program and language. Seconds are not: cron starts a little late.
+_PORTABLE_DIRECTIVES: Final = frozenset("YyGmdjHMVUWuw")
+_NAMED_DAYS: Final = {"now": 0, "today": 0, "yesterday": -1, "tomorrow": 1}
+_GNU_OFFSET: Final = re.compile(
+    r"(last|next|[+-]?\s*\d+)\s*(minute|hour|day|week|month|year)s?(\s+ago)?", re.IGNORECASE
+)
+_BSD_OFFSET: Final = re.compile(r"([+-]\d+)([MHdwmy])")
+_UNITS: Final = {"M": "minute", "H": "hour", "d": "day", "w": "week", "m": "month", "y": "year"}
+
+
+class ShellDate(NamedTuple):
+    """What a `date` command prints."""
+
+    expression: str
+    parts: frozenset[str]  # of the time, by the letters of strftime
+    is_number: bool  # always a number without a zero before it
+
+
+def read_date(
+    command: str, variables: Mapping[str, str], *, command_zone: str, zone: str, day_max: int
+) -> ShellDate:
+    """`clocks`: the zone of the machine, unless the command says another. `zone`: that of the schedule, whose due times
+    are up to the day `day_max` of a month. Raises ShellUnclear where the expression would not give exactly the same.
+    """
+    words = read_command(command, variables).words
+    while words and words[0].startswith("TZ="):
+        command_zone = words.pop(0).removeprefix("TZ=")
+    if not words or PurePath(words[0]).name != "date":
+        raise UnsupportedShellSyntax(f"runs `{command[:60]}` in it")
+    pattern, amount, unit = "", 0, "day"
+    rest = iter(words[1:])
+    for word in rest:
+        name, _, value = word.partition("=")
+        if word.startswith("+"):
+            pattern = word[1:]
+        elif word in ("-u", "--utc", "--universal"):
+            command_zone = "UTC"
+        elif word in ("-I", "-Idate", "--iso-8601", "--iso-8601=date"):
+            pattern = "%F"
+        elif name in ("-d", "--date"):
+            amount, unit = _parse_offset(value or next(rest, ""), day_max)
+        elif word.startswith("-v") and (found := _BSD_OFFSET.fullmatch(word[2:] or next(rest, ""))):
+            amount, unit = int(found[1]), _UNITS[found[2]]
+        else:
+            raise UnsupportedShellSyntax(f"has `{command[:60]}` in it, whose {word!r} is not understood")
+    if not pattern:
+        raise UnsupportedShellSyntax(
+            "has the date in it as the machine writes it: name a form, such as `date +%F`"
+        )
+    try:
+        return _date(pattern, amount, unit, zone_name(command_zone), zone)
+    except WhenInvalid as error:
+        raise UnsupportedShellSyntax(f"has the date of other clocks in it: {error}") from None
+
+
+def zone_name(name: str) -> str:
+    """That of a zone as TZ has it. Raises WhenInvalid."""
+    key = read_zone(name.removeprefix(":")).key
+    return "UTC" if key.removeprefix("Etc/") in ("UTC", "UCT", "Universal", "Zulu") else key
+
+
+def _parse_offset(text: str, day_max: int) -> tuple[int, str]:
+    if text.lower() in _NAMED_DAYS:
+        return _NAMED_DAYS[text.lower()], "day"
+    found = _GNU_OFFSET.fullmatch(text.strip())
+    if found is None:
+        raise UnsupportedShellSyntax(f"has the date of {text!r} in it, which is not understood")
+    amount = {"last": -1, "next": 1}.get(found[1].lower()) or int(found[1].replace(" ", ""))
+    unit = found[2].lower()
+    if unit in ("month", "year") and day_max > 28:
+        raise UnsupportedShellSyntax(
+            f"has the date of {text!r} in it, and `date` makes 3 March of 31 February"
+        )
+    return -amount if found[3] else amount, unit
+
+
+def _date(pattern: str, amount: int, unit: str, command_zone: str, zone: str) -> ShellDate:
+    expanded = re.sub(r"%([FDR])", lambda found: _FORMAT_SHORTHANDS[found[1]], pattern)
+    parts = re.findall(r"%(.?)", expanded)
+    unknown = next((part for part in parts if part not in _PORTABLE_DIRECTIVES and part != "%"), None)
+    if unknown is not None:
+        raise UnsupportedShellSyntax(f"writes a date with %{unknown}, which would not be exactly the same")
+    moment = "schedule.time"
+    if amount:
+        moment = f"dateAdd(schedule.time, {amount}, {_quoted(unit)}, {_quoted(command_zone)})"
+    zone_argument = f", {_quoted(command_zone)}" if command_zone != zone and not amount else ""
+    digits = re.sub(r"%[YyGmdjHMVUWuw]", "", expanded)
+    return ShellDate(
+        f"formatDate({moment}, {_quoted(expanded)}{zone_argument})",
+        frozenset(parts),
+        is_number=(digits == "" or digits.isdecimal()) and expanded.startswith(("%Y", "%G")),
+    )
+
+
+def _quoted(text: str) -> str:
+    """As expressions write a text, in a form that needs no escapes in JSON where there is one."""
+    return json.dumps(text) if "'" in text or "\\" in text or not text.isprintable() else f"'{text}'"

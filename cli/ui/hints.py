@@ -1,0 +1,92 @@
+"""Commands that are printed to be pasted ask the node that the present command has asked."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+import click
+
+from node.interpreter import single_file
+
+ARGUMENTS_KEY: Final = "cli.ui.hints.typed"
+"""Of the context: the arguments of the present command."""
+NODE_OPTION_KEY: Final = "cli.ui.hints.asked"
+"""Of the context: what was typed as --node; also when the command itself has ended, as by an error."""
+
+# One that names its node already is left alone.
+_COMMAND: Final = re.compile(r"(?<![\w/=-])thaiyyal-node((?: [a-z]+(?:-[a-z]+)*)+)(?!.* --node)")
+_NAME: Final = re.compile(r"(?<![\w/='-])thaiyyal-node(?= [a-z]|\)\")")
+
+
+def program_name() -> str:
+    """As a person here calls this command: by its path, where the PATH does not lead to it."""
+    called = sys.argv[0]
+    name = os.path.basename(called)
+    if not single_file() or name.endswith(".py"):
+        by_path = name.startswith("thaiyyal-node") and shutil.which("thaiyyal-node") is None
+        return called if by_path else "thaiyyal-node"
+    for short in ("thaiyyal-node", name):
+        if (found := shutil.which(short)) and os.path.realpath(found) == os.path.realpath(called):
+            return short
+    return called if "/" in called else f"./{called}"
+
+
+def with_program_name(text: str) -> str:
+    """The text with the name of the single file in each command, which is seldom `thaiyyal-node`."""
+    if not single_file():
+        return text
+    called = shlex.quote(program_name())
+    return _NAME.sub(lambda _: called, text)
+
+
+def with_node(text: str, addresses: Sequence[str] | None = None) -> str:
+    """The text with THAIYYAL_NODE before each command that asks a node, and with the command as it is called.
+
+    Without `addresses` it is what was typed as --node; a variable is still there when the command is pasted. `leave` is
+    about the node that it asks, so whoever prints it names that.
+    """
+    return with_program_name(_with_node(text, addresses))
+
+
+def _with_node(text: str, addresses: Sequence[str] | None) -> str:
+    context = click.get_current_context(silent=True)
+    if context is None:
+        return text
+    addresses = addresses or context.meta.get(NODE_OPTION_KEY)
+    if addresses is None:
+        return text
+    node = shlex.quote(",".join(address.removeprefix("http://") for address in addresses))
+    root = context.find_root()
+
+    def added(found: re.Match[str]) -> str:
+        if found[1].split()[0] == "start":  # It calls no node, and is expensive to import.
+            return found[0]
+        command = root.command
+        for word in found[1].split():
+            inner = command.get_command(root, word) if isinstance(command, click.Group) else None
+            command = inner or command
+        calls_node = (
+            any(parameter.name == "addresses" for parameter in command.params) and command.name != "leave"
+        )
+        return f"THAIYYAL_NODE={node} {found[0]}" if calls_node else found[0]
+
+    return _COMMAND.sub(added, text)
+
+
+def repeat_command_with(option: str, value: str) -> str:
+    """The present command as it was typed, but for one option."""
+    words: list[str] = []
+    is_value = False
+    for word in click.get_current_context().meta[ARGUMENTS_KEY]:
+        if is_value or word == option:
+            is_value = not is_value
+        elif not word.startswith(f"{option}="):
+            words.append(word)
+    index = words.index("--") if "--" in words else len(words)  # behind it there are no options
+    return with_program_name(f"thaiyyal-node {shlex.join([*words[:index], option, value, *words[index:]])}")

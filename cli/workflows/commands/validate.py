@@ -1,0 +1,153 @@
+"""Check workflow files without running them: every problem with its line.
+
+Needs no node, unless --cluster asks one whether it would run them at present.
+Exit status 1 when a file has a problem; warnings do not count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cli.common import exits
+from cli.common.files import InvalidDocumentFile, read_workflow_file
+from cli.common.options import complete_file_path, json_option, node_option
+from cli.ui.output import err_console, out_console, print_json
+from node.language.loading.json_positions import TextPosition
+
+if TYPE_CHECKING:
+    from node.language.loading.source import WorkflowSource
+
+SECTION = "Run workflows"
+ORDER = 30
+
+_CLUSTER_ADVICE = {"advice": "With --cluster a node checks it."}
+
+
+@click.command()
+@click.argument(
+    "files", metavar="WORKFLOW.json...", nargs=-1, required=True, shell_complete=complete_file_path
+)
+@click.option(
+    "--load", "modules", metavar="MODULE", multiple=True, help="A Python module with step types of your own."
+)
+@click.option(
+    "--cluster",
+    is_flag=True,
+    help="Check as the cluster would start it: with its packages, modules, secrets, queues and rules.",
+)
+@node_option
+@json_option
+def command(
+    files: tuple[str, ...], modules: tuple[str, ...], cluster: bool, addresses: list[str], as_json: bool
+) -> None:
+    if cluster and modules:
+        raise click.UsageError(
+            "--cluster checks with the modules that the nodes have loaded: leave out --load"
+        )
+    check = partial(_validate_on_cluster, addresses) if cluster else _local_validator(modules)
+    reports: list[dict[str, Any]] = []
+    for file in files:
+        try:
+            source = read_workflow_file(file)
+        except InvalidDocumentFile as error:
+            reports.append(_unreadable_file_report(file, error))
+            if not as_json:
+                out_console().print(error.message)
+            continue
+        reports.append(_with_locations(file, source, check(source.json)))
+        if not as_json:
+            _show(reports[-1], is_workflow="nodes" in source.value)
+    if as_json:
+        print_json(reports if len(reports) > 1 else reports[0])
+    wrong = sum(1 for report in reports if not report.get("runs", report["valid"]))
+    if wrong:
+        if not as_json:
+            count = sum(len(report["problems"]) + len(report.get("obstacles", ())) for report in reports)
+            err_console().print(
+                f"{count} problem{'s' if count != 1 else ''} in {wrong} of {len(files)} files"
+            )
+        raise SystemExit(exits.NOT_OK)
+
+
+def _local_validator(modules: tuple[str, ...]) -> Callable[[str], Mapping[str, Any]]:
+    """What answers as a node does, in this process."""
+    from cli.executions.local_run import load_user_types
+    from node.coordinator.payload_validation import check_payload
+    from node.language.packages.pins import PACKAGE_STEP_HINT
+
+    user_types = load_user_types(modules)
+
+    def check(payload: str) -> Mapping[str, Any]:
+        report = check_payload(payload, user_types)
+        return {
+            "valid": report.valid,
+            "steps_total": report.steps_total,
+            "problems": [
+                asdict(each) | (_CLUSTER_ADVICE if PACKAGE_STEP_HINT in each.message else {})
+                for each in report.problems
+            ],
+            "warnings": [{"path": found.path, "message": found.message} for found in report.warnings],
+        }
+
+    return check
+
+
+def _validate_on_cluster(addresses: list[str], payload: str) -> Mapping[str, Any]:
+    from cli.common.node_calls import WAIT_FOR_DIAGNOSIS, call_node
+
+    return call_node(
+        addresses, lambda client: client.validate(payload, cluster=True), retry=WAIT_FOR_DIAGNOSIS
+    )
+
+
+def _with_locations(file: str, source: WorkflowSource, response: Mapping[str, Any]) -> dict[str, Any]:
+    """The report of a file: an answer with the lines and columns of its findings."""
+
+    def at(found: Mapping[str, Any], place: TextPosition | None) -> dict[str, Any]:
+        line, column = (place.line, place.column) if place else (None, None)
+        return {"path": found["path"], "line": line, "column": column, **found}
+
+    report = {
+        "file": file,
+        **{key: response[key] for key in ("valid", "runs", "steps_total") if key in response},
+    }
+    for key in ("problems", "obstacles", "warnings", "unchecked"):
+        if key in response:
+            report[key] = [at(found, source.position_of(found["path"])) for found in response[key]]
+    report["warnings"][:0] = [
+        at({"path": found.path, "message": found.message}, found.position) for found in source.warnings
+    ]
+    return report
+
+
+def _show(report: Mapping[str, Any], *, is_workflow: bool) -> None:
+    def line(found: Mapping[str, Any], what: str) -> None:
+        where = report["file"] + (f":{found['line']}:{found['column']}" if found["line"] is not None else "")
+        advice = f". {found['advice']}" if "advice" in found else ""
+        out_console().print(f"{where}: {what}{found['message']}{advice}")
+
+    if report["valid"] and is_workflow:
+        count = report["steps_total"]
+        runs = {None: "", True: "; it runs", False: "; it would not run at present"}[report.get("runs")]
+        out_console().print(f"{report['file']}: valid, {count} step{'' if count == 1 else 's'}{runs}")
+    for found in (*report["problems"], *report.get("obstacles", ())):
+        line(found, f"{found['path'] or 'workflow'}: ")
+    for found in (*report["warnings"], *report.get("unchecked", ())):
+        line(found, f"warning: {found['path']}: " if found["path"] else "warning: ")
+
+
+def _unreadable_file_report(file: str, error: InvalidDocumentFile) -> dict[str, Any]:
+    place = error.place
+    problem = {
+        "path": "",
+        "line": place.line if place else None,
+        "column": place.column if place else None,
+        "message": error.reason,
+        "code": "workflow_invalid",
+    }
+    return {"file": file, "valid": False, "steps_total": 0, "problems": [problem], "warnings": []}

@@ -1,0 +1,337 @@
+"""Registered workflows: register and show them, release a version, roll it back, keep them in a folder."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from contextlib import suppress
+from dataclasses import asdict
+from functools import partial
+from typing import Any
+
+import click
+
+from cli.access.signing_keys import read_key_or_signature
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.files import file_bytes_max, print_source_warnings, read_bytes, read_workflow_file
+from cli.common.node_calls import call_node
+from cli.common.node_labels import on_option, with_node_labels
+from cli.common.options import (
+    CommandGroup,
+    complete_file_path,
+    confirm,
+    json_option,
+    node_option,
+    parse_workflow_ref,
+    yes_option,
+)
+from cli.common.read_options import strong_option
+from cli.templates import origins
+from cli.ui.hints import repeat_command_with
+from cli.ui.output import age_text, note, one_line, out_console, print_json, print_table, strip_control_chars
+from cli.workflows import releases
+from cli.workflows.data_flow import data_flow_lines, data_flow_warnings
+from cli.workflows.diff_and_merge import diff_command, merge_command
+from cli.workflows.folder_sync import apply_command, export_command, plan_command
+from cli.workflows.migrations import migrate_command, migrations_command
+from cli.workflows.release_output import compatibility_lines, label_lines, release_lines, use_lines
+from node.language.loading.source import SourceInvalid, decode_text, read_source
+from thaiyyal.api.access.signing import reject_private_key, signature_text
+from thaiyyal.api.privacy.classification import DataFlow
+from thaiyyal.api.workflows.releases import VersionUsage
+from thaiyyal.client import ApiError, Client, ClientError, Workflow
+
+SECTION = "Run workflows"
+ORDER = 40
+
+command = CommandGroup(commands=releases.COMMANDS)
+for each in (diff_command, merge_command, export_command, plan_command, apply_command):
+    command.add_command(each)
+command.add_command(migrate_command)
+command.add_command(migrations_command)
+
+
+@command.command("register")
+@click.argument("file", metavar="WORKFLOW.json", shell_complete=complete_file_path)
+@click.option(
+    "--id",
+    "workflow_id",
+    help="The workflow's ID. By default it is derived from --name, or else from the file name. The workflow_id in the "
+    "file is used only for a signed file, or for standard input without --name.",
+)
+@click.option("--name", default="", help="For people.")
+@click.option("--description", default="")
+@click.option(
+    "--signature",
+    "signatures",
+    metavar="FILE.sig",
+    multiple=True,
+    help="As ssh-keygen -Y sign -n thaiyyal-workflow writes it; the id is the file's workflow_id. May be repeated.",
+)
+@click.option("--hold", is_flag=True, help="Leave live where it is: nothing starts with this version yet.")
+@on_option
+@releases.reason_option
+@releases.force_option
+@change_request_options
+@node_option
+@json_option
+def register_command(
+    file: str,
+    workflow_id: str | None,
+    name: str,
+    description: str,
+    signatures: tuple[str, ...],
+    hold: bool,
+    on: dict[str, str],
+    reason: str,
+    force: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Register a workflow file and make it live; the same meaning keeps its version."""
+    if on and signatures:
+        raise click.UsageError(
+            "--on would change what was signed: write `policy.labels` into the file, and sign that"
+        )
+    texts = [read_key_or_signature(path, signature_text) for path in signatures]
+    content = _signed_file(file) if signatures else with_node_labels(_json_of(file), on)
+    if workflow_id is None and not name and file != "-":
+        name = _name_of(file)
+
+    async def work(client: Client) -> Workflow:
+        register = partial(
+            client.register_workflow,
+            content,
+            workflow_id=workflow_id,
+            name=name,
+            description=description,
+            signatures=texts,
+            hold=hold,
+            reason=reason,
+        )
+        try:
+            return await register(check_callers=not force)
+        except ApiError as refusal:
+            if refusal.code != "unknown_field" or "check_callers" not in refusal.detail:
+                raise
+        return await register()  # a node of an earlier release
+
+    try:
+        workflow = call_node(addresses, work)
+    except ApiError as refusal:
+        if refusal.code == "missing_field":  # a name in other letters than those of ids, or none
+            refusal.what_to_do = "Add --id ID"
+        if signatures and file.lower().endswith(".json") and "the signed file: line " in refusal.detail:
+            read_workflow_file(file)  # the node does not know that it is meant as JSON, and may speak of YAML
+        for index, path in enumerate(signatures):
+            refusal.detail = refusal.detail.replace(f"signatures[{index}]", path)
+        refusal.problems = [each for each in refusal.problems if not each["path"].startswith("signatures[")]
+        raise
+    if workflow_id is None and name and isinstance(content, str):
+        _warn_of_ignored_id(content, workflow.id)
+    if as_json:
+        print_json(_workflow_object(workflow))
+        return
+    out_console().print(f"{workflow.id} version {workflow.version}{_signed_text(workflow)}")
+    if pins := workflow.packages:
+        note(one_line("packages: " + ", ".join(f"{package}=={version}" for package, version in pins.items())))
+    for line in compatibility_lines(workflow.compatibility) if workflow.compatibility is not None else ():
+        note(line)
+    for text in workflow.warnings:
+        note(one_line(f"warning: {text}"))
+    if (
+        on
+        and workflow.live_version == workflow.version
+        and call_node(addresses, partial(_lacks_nodes, workflow))
+    ):
+        labels = ",".join([f"{label}={value}" for label, value in on.items()])
+        note(f"warning: no node can run it, so its executions wait: start one with --labels {labels}")
+    note(_next_step_hint(workflow, is_staged=hold))
+
+
+def _warn_of_ignored_id(content: str, registered_id: str) -> None:
+    """Warn if the `workflow_id` in the file is not the ID that the workflow got from its name."""
+    declared = None
+    with suppress(ValueError, RecursionError, AttributeError):  # The node accepts JSON that Python may not.
+        declared = json.loads(content).get("workflow_id")
+    if isinstance(declared, str) and declared and declared != registered_id:
+        note(
+            one_line(
+                f"warning: the workflow was registered as {registered_id}, but the file's workflow_id is {declared}. "
+                f"Add --id {shlex.quote(declared)} to use the file's ID, or --id {registered_id} to hide this warning."
+            )
+        )
+
+
+async def _lacks_nodes(workflow: Workflow, client: Client) -> bool:
+    with suppress(ClientError):  # it is registered, also for who may not read it
+        needed = (await client.releases.use(workflow.id)).node_labels
+        return any(workflow.version in each.versions and not each.nodes for each in needed)
+    return False
+
+
+def _next_step_hint(workflow: Workflow, *, is_staged: bool) -> str:
+    name = f"{workflow.id}@{workflow.version}"
+    if workflow.newest_version is None or workflow.live_version == workflow.version:
+        return f"run it with: thaiyyal-node run --id {workflow.id}"
+    if workflow.releasing_version == workflow.version:
+        return f"its release is under way: thaiyyal-node workflows labels {workflow.id}"
+    live = f"live stays at version {workflow.live_version}" if workflow.live_version else "no version is live"
+    if not is_staged and not workflow.turned_back:
+        return f"{live}: a known version becomes live again once all nodes are upgraded (feature level 10)"
+    return (
+        f"{'it was turned back' if workflow.turned_back else 'held'}: {live}\n"
+        f"try it:      thaiyyal-node run --id {name}\n"
+        f"release it:  thaiyyal-node workflows release {name}"
+    )
+
+
+def _json_of(file: str) -> str:
+    source = read_workflow_file(file)
+    print_source_warnings(file, source)
+    return source.json
+
+
+def _signed_file(file: str) -> bytes:
+    """Its very bytes. The node says what is wrong with them, after it has looked whether they are what was signed."""
+    content = read_bytes(file, file_bytes_max)
+    try:
+        reject_private_key(content)
+    except ValueError as error:
+        raise exits.Stop(f"{file}: {error}", exits.USAGE) from None
+    if not content:
+        raise exits.Stop(f"{file}: it is empty", exits.NOT_OK)
+    with suppress(SourceInvalid):
+        print_source_warnings(file, read_source(decode_text(content)))
+    return content
+
+
+def _signed_text(workflow: Workflow) -> str:
+    return f", signed by {' and '.join(workflow.signers)}" if workflow.signers else ""
+
+
+def _name_of(file: str) -> str:
+    return re.sub(r"\.(json|ya?ml)$", "", file.rsplit("/", 1)[-1], flags=re.IGNORECASE)
+
+
+@command.command("list")
+@click.option("--limit", type=click.IntRange(1, 500), default=100, show_default=True)
+@click.option("--cursor", help="Continue a list; the page before printed it.")
+@strong_option
+@node_option
+@json_option
+def list_command(limit: int, cursor: str | None, addresses: list[str], as_json: bool) -> None:
+    """List the live version of each registered workflow; of one without, the newest."""
+    workflows, more = call_node(addresses, lambda client: client.list_workflows(limit=limit, cursor=cursor))
+    if as_json:
+        print_json({"workflows": [_workflow_object(item) for item in workflows], "cursor": more})
+        return
+    if not workflows:
+        note("no workflows are registered; register one with: thaiyyal-node workflows register WORKFLOW.json")
+        return
+    print_table(
+        ("ID", "VERSION", "STEPS", "REGISTERED", "NAME"),
+        [
+            (item.id, item.version, item.steps_total, age_text(item.created_at), item.name)
+            for item in workflows
+        ],
+    )
+    for item in workflows:
+        if item.releasing_version is not None:
+            note(f"{item.id}@{item.releasing_version} is being released")
+        elif item.live_version is None and item.newest_version is not None:
+            note(f"{item.id} has no live version")
+    listed = {item.id for item in workflows}
+    for made in call_node(addresses, origins.gather):
+        if made["state"] == "withdrawn" and made["id"] in listed:
+            note(one_line(f"{made['id']} is {origins.state_text(made)}"))
+    if more:
+        note(f"more: {repeat_command_with('--cursor', more)}")
+
+
+@command.command("show")
+@click.argument("workflow_id", metavar="ID[@VERSION]")
+@click.option("--version", type=click.IntRange(1), help="The live one by default.")
+@click.option(
+    "--data", is_flag=True, help="Print the way of each class of data instead, and where it leaves."
+)
+@strong_option
+@node_option
+@json_option
+def show_command(
+    workflow_id: str, version: int | None, data: bool, addresses: list[str], as_json: bool
+) -> None:
+    """Show a registered workflow, its labels and which nodes it still needs, and print its payload."""
+    id, pin = parse_workflow_ref(workflow_id, version)
+
+    async def fetch_data_flow(client: Client) -> DataFlow:
+        number = (await client.get_workflow(id, version=pin)).version if isinstance(pin, str) else pin
+        return await client.marks.way(id, version=number)
+
+    async def fetch_details(client: Client) -> tuple[Workflow, list[str], VersionUsage]:
+        workflow = await client.get_workflow(id, version=pin)
+        if workflow.newest_version is None:  # the leader is of an earlier release
+            return workflow, [], VersionUsage({}, ())
+        try:
+            labels, use = await client.releases.labels(id), await client.releases.use(id)
+        except ApiError as refusal:
+            if refusal.code not in ("conflict", "no_such_route"):  # of a cluster that has no labels yet
+                raise
+            return workflow, [], VersionUsage({}, ())
+        lines = label_lines(labels) + (release_lines(labels.running) if labels.running else [])
+        if workflow.version == (workflow.live_version or workflow.newest_version):
+            lines += await origins.origin_lines(client, id, workflow.payload)
+        return workflow, lines, use
+
+    if data:
+        _print_data_flow(call_node(addresses, fetch_data_flow), as_json=as_json)
+        return
+    workflow, lines, use = call_node(addresses, fetch_details)
+    if as_json:
+        print_json({**_workflow_object(workflow), "use": asdict(use), "workflow": workflow.payload})
+        return
+    note(
+        f"{workflow.id} version {workflow.version}, registered {age_text(workflow.created_at)}"
+        f"{_signed_text(workflow)}{', turned back' * workflow.turned_back}  {one_line(workflow.name)}"
+    )
+    for line in lines + use_lines(use):
+        note(line)
+    print_json(workflow.payload)
+
+
+@command.command("delete")
+@click.argument("workflow_id", metavar="ID")
+@yes_option
+@change_request_options
+@node_option
+def delete_command(workflow_id: str, yes: bool, addresses: list[str]) -> None:
+    """Delete a workflow with all its versions and labels; its executions go on."""
+    confirm(f"Delete {one_line(workflow_id)} with all its versions? Whatever starts it will fail.", yes)
+    call_node(addresses, lambda client: client.delete_workflow(workflow_id))
+    note(f"{workflow_id} is deleted")
+
+
+def _print_data_flow(flow: DataFlow, *, as_json: bool) -> None:
+    if as_json:
+        print_json(asdict(flow))
+        return
+    if flow.classes or flow.subjects:
+        note(f"{flow.workflow} version {flow.version}")
+        for line in data_flow_lines(flow):
+            out_console().print(strip_control_chars(line.replace("\n", " ")))
+    else:
+        note(
+            f"nothing is marked in {flow.workflow} version {flow.version}; see: thaiyyal-node data mark --help"
+        )
+    for text in data_flow_warnings(flow):
+        note(f"warning: {one_line(text)}")
+
+
+def _workflow_object(workflow: Workflow) -> dict[str, Any]:
+    document = asdict(workflow)
+    del document["payload"]
+    if not workflow.warnings:
+        del document["warnings"]
+    return document

@@ -1,0 +1,93 @@
+"""The way of a workflow's classes, for people: `workflows show ID --data`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from thaiyyal.api.privacy.classification import DataFlow, DataFlowExit
+
+_KINDS: Final = {
+    "http": "host",
+    "client": "named client",
+    "python": "Python step",
+    "sub_workflow": "workflow",
+}
+
+
+def data_flow_lines(flow: DataFlow) -> Iterator[str]:
+    """A paragraph for each class. Steps of a sub-workflow are called `step/its step`."""
+    flows = list(_walk_flows(flow, ""))
+    subjects = [
+        f"{text} (in {prefix[:-1]})" if prefix else text for prefix, each in flows for text in each.subjects
+    ]
+    subjects += [
+        f"{text} (items of {prefix}{step.id})"
+        for prefix, each in flows
+        for step in each.steps
+        for text in step.subjects
+    ]
+    yield f"about  {', '.join(subjects) or 'nobody by name'}"
+    for name in flow.classes:
+        yield ""
+        yield name
+        yield from _class_lines(flows, name)
+
+
+def data_flow_warnings(flow: DataFlow) -> list[str]:
+    """Of it and its sub-workflows."""
+    return [
+        f"{each.workflow}: {text}" if prefix else text
+        for prefix, each in _walk_flows(flow, "")
+        for text in each.warnings
+    ]
+
+
+def _walk_flows(flow: DataFlow, prefix: str) -> Iterator[tuple[str, DataFlow]]:
+    yield prefix, flow
+    for step, inner in flow.sub_workflows.items():
+        if inner is not None:
+            yield from _walk_flows(inner, f"{prefix}{step}/")
+
+
+def _class_lines(flows: list[tuple[str, DataFlow]], name: str) -> Iterator[str]:
+    handed = {
+        f"{prefix}{each.step}/" for prefix, flow in flows for each in flow.exits if name in each.classes
+    }
+    sources = [
+        f"input {prefix}{each}"
+        for prefix, flow in flows
+        for each, classes in flow.inputs.items()
+        if name in classes and prefix not in handed
+    ]
+    steps = [
+        (prefix + step.id, step, flow.sub_workflows.get(step.id))
+        for prefix, flow in flows
+        for step in flow.steps
+    ]
+    sources += [
+        f"step {id}"
+        for id, step, inner in steps
+        if name in step.brings and not (inner and name in inner.classes)
+    ]
+    results = [id for id, step, _ in steps if name in step.classes]
+    results += ["the shared state"] * any(name in flow.state for _, flow in flows)
+    ends = [id for id, step, _ in steps if step.lets_go and name in step.seen]
+    for label, names in (("comes from", sources), ("is in", results), ("let go by", ends)):
+        if names:
+            yield f"  {label:<12}{', '.join(names)}"
+    exits = [
+        f"{_target(flow, each)} (step {prefix}{each.step})"
+        for prefix, flow in flows
+        for each in flow.exits
+        if name in each.classes
+    ]
+    for index, text in enumerate(exits):
+        yield f"  {'' if index else 'goes to':<12}{text}"
+
+
+def _target(flow: DataFlow, exit: DataFlowExit) -> str:
+    if exit.kind not in _KINDS:
+        return f"the {exit.kind}"
+    text = f"a computed {_KINDS[exit.kind]}" if exit.to == "computed" else f"{_KINDS[exit.kind]} {exit.to}"
+    return f"{text}, not followed" if flow.sub_workflows.get(exit.step, flow) is None else text

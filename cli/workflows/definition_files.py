@@ -1,0 +1,75 @@
+"""Workflow files that are read in order to be compared or written again, in the encoding that they have."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from cli.common import exits
+from cli.common.files import InvalidDocumentFile
+from node.language.loading.source import SourceFormat, WorkflowSource, encoding_of
+from node.language.versions.difference import Tree
+from node.language.versions.layout import parse_tree
+from thaiyyal.files import from_json, to_json
+
+FORMS: Final[dict[str, SourceFormat]] = {".json": "json", ".yaml": "yaml", ".yml": "yaml"}
+_depth_max: Final = 100
+"""As a node; trees are walked by recursion."""
+
+
+def form_of(path: str | Path) -> SourceFormat | None:
+    """What its name says."""
+    return FORMS.get(Path(path).suffix.lower())
+
+
+def check_workflow(path: str, source: WorkflowSource) -> None:
+    """Raises NoDocument for what is not meant as a workflow, or too deep to be one."""
+    if not is_workflow(source.value):
+        raise InvalidDocumentFile(path, "it is no workflow: it has no `nodes`", None)
+    level = [source.value]
+    for _ in range(_depth_max):
+        inner = (item for each in level for item in (each.values() if type(each) is dict else each))
+        level = [item for item in inner if isinstance(item, dict | list)]
+    if level:
+        raise InvalidDocumentFile(path, f"nested more than {_depth_max} levels deep", None)
+
+
+def is_workflow(value: Any) -> bool:
+    """Whether it is meant as one. Language level 1 reads keys in any letter case."""
+    return isinstance(value, dict) and any(name.lower() == "nodes" for name in value)
+
+
+def normalized_tree(path: str, json_text: str) -> Tree:
+    """As the client sends it and reads it back, which spells `1.50` as `1.5`. Raises NoDocument."""
+    try:
+        return payload_tree(from_json(json_text))
+    except ValueError:
+        raise InvalidDocumentFile(
+            path, "a number in it is beyond 1.8e308; write it as a text", None
+        ) from None
+
+
+def payload_tree(payload: Any) -> Tree:
+    """Of a registered workflow."""
+    return dict(parse_tree(to_json(payload)) or {})
+
+
+def write_preserving_encoding(path: Path, text: str, model: bytes) -> None:
+    """All of it or nothing, with the encoding, byte-order mark and line ends of `model`."""
+    encoding, mark_length = encoding_of(model)
+    old = model.decode(encoding, "replace")
+    end = "\r\n" if 2 * old.count("\r\n") > old.count("\n") else "\n"
+    target = path.resolve()
+    temporary = target.with_name(f".thaiyyal-{os.getpid()}.tmp")
+    try:
+        temporary.write_bytes(model[:mark_length] + text.replace("\n", end).encode(encoding))
+        if target.exists():
+            shutil.copymode(target, temporary)
+        temporary.replace(target)
+    except OSError as error:
+        with suppress(OSError):
+            temporary.unlink()
+        raise exits.Stop(f"{path} cannot be written: {error.strerror or error}", exits.NOT_OK) from None

@@ -1,0 +1,156 @@
+"""A folder with a file for each workflow. The file's name is the id: what a definition says of its own id is part of
+its version, and may be anything."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Final
+from urllib.parse import unquote
+
+from cli.access.signing_keys import read_key_or_signature
+from cli.common import exits
+from cli.common.files import InvalidDocumentFile, file_bytes_max, print_source_warnings, read_bytes, read_text
+from cli.common.node_labels import with_node_labels
+from cli.ui.output import one_line
+from cli.workflows.definition_files import check_workflow, form_of, is_workflow, normalized_tree
+from node.language.loading.source import SourceInvalid, WorkflowSource, read_source
+from node.language.versions.difference import Tree
+from thaiyyal.api.access.signing import reject_private_key, signature_text
+
+_ID: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
+_DEVICE: Final = re.compile(r"(con|prn|aux|nul|com\d|lpt\d)(\.|$)", re.IGNORECASE)
+"""Names that Windows keeps for itself."""
+_LIKELY_WORKFLOW_FILE: Final = re.compile(r"(.+)\.(json[c5]?|ya?ml)(\.txt)?", re.IGNORECASE)
+_problems_max: Final = 100
+_subfolders_max: Final = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class WorkflowFile:
+    """`tree` is what gets registered; `signed`: the very bytes, if it has signatures."""
+
+    path: Path
+    source: WorkflowSource
+    tree: Tree
+    signatures: Mapping[str, str]
+    signed: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class WorkflowFolder:
+    """By id. `others`: JSON and YAML files that are no workflows."""
+
+    path: Path
+    files: dict[str, WorkflowFile] = field(default_factory=dict)
+    others: dict[str, Path] = field(default_factory=dict)
+
+
+def read_folder(path: Path, on: dict[str, str]) -> WorkflowFolder:
+    """Ends the command with all that is wrong in it. `on`: node labels for every definition."""
+    folder, problems, names = WorkflowFolder(path), [], list_folder_files(path)
+    signatures = [each for each in names if each.suffix.lower() == ".sig"]
+    for each in filter(form_of, names):
+        id = id_of(each)
+        try:
+            source = source_in(each)
+            if not is_workflow(source.value):
+                folder.others[id] = each
+            elif id in folder.files:
+                problems.append(f"{folder.files[id].path} and {each} are both the workflow {id}: keep one")
+            else:
+                signature_paths = [str(sig) for sig in signatures if sig.name.startswith(f"{each.name}.")]
+                folder.files[id] = _file(each, source, on, signature_paths)
+        except exits.Stop as error:
+            problems.append(error.message)
+    exit_on_problems(problems)
+    return folder
+
+
+def exit_on_problems(problems: list[str]) -> None:
+    """Ends the command if there are any."""
+    if problems:
+        more = [f"and {len(problems) - _problems_max} more"] if len(problems) > _problems_max else []
+        lines = ["nothing was changed:", *map(one_line, problems[:_problems_max]), *more]
+        raise exits.Stop("\n  ".join(lines), exits.NOT_OK)
+
+
+def list_folder_files(folder: Path) -> list[Path]:
+    """Without folders and hidden files. A broken link is among them: it must not pass for a removed workflow."""
+    try:
+        return sorted(each for each in folder.iterdir() if each.name[0] != "." and not each.is_dir())
+    except OSError as error:
+        raise exits.Stop(f"{folder}: {error.strerror or error}", exits.USAGE) from None
+
+
+def unread_files(folder: Path) -> dict[str, Path]:
+    """By id, what may be meant as the file of a workflow that has none: `shop/eu/order.json`, `order.json.txt`."""
+    found: dict[str, Path] = {}
+    for directory, folders, names in islice(os.walk(folder, followlinks=True), _subfolders_max):
+        folders[:] = sorted(name for name in folders if name[0] != ".")
+        for name in filter(None, map(_LIKELY_WORKFLOW_FILE.fullmatch, names)):
+            found.setdefault(unquote(name[1]), Path(directory, name[0]))
+    return found
+
+
+def source_in(path: Path) -> WorkflowSource:
+    """Any JSON or YAML. Raises Stop."""
+    try:
+        return read_source(read_text(str(path)), form_of(path))
+    except SourceInvalid as error:
+        raise InvalidDocumentFile(str(path), error.message, error.position) from None
+
+
+def id_of(path: Path) -> str:
+    """What a file's name stands for."""
+    return unquote(path.stem)
+
+
+def file_names(ids: Collection[str], existing_ids: Iterable[str]) -> dict[str, str]:
+    """Names that every file system takes and tells apart, also from the files of the ids `beside`."""
+    alike = Counter(id.lower() for id in {*ids, *existing_ids})
+    there = {id.lower() for id in existing_ids}
+    names = {}
+    for id in ids:
+        odd = r":|^[.-]" + ("|[A-Z]" if alike[id.lower()] > 1 else "")
+        odd += "|^." if _DEVICE.match(id) or id in there else ""
+        names[id] = re.sub(odd, lambda found: f"%{ord(found[0]):02X}", id) + ".json"
+    return names
+
+
+def _file(path: Path, source: WorkflowSource, on: dict[str, str], signature_paths: list[str]) -> WorkflowFile:
+    name, id = str(path), id_of(path)
+    if not _ID.fullmatch(id) or id in (".", ".."):
+        text = "its name is the workflow's id, which has up to 200 of A-Z a-z 0-9 - . _ ~ : only; rename it"
+        raise InvalidDocumentFile(name, text, None)
+    check_workflow(name, source)
+    print_source_warnings(name, source)
+    own = normalized_tree(name, source.json)
+    tree = normalized_tree(name, with_node_labels(source.json, on)) if on else own
+    if not signature_paths:
+        return WorkflowFile(path, source, tree, {}, b"")
+    if tree != own:
+        raise InvalidDocumentFile(
+            name, "--on would change what is signed: write policy.labels into the file", None
+        )
+    if own.get("workflow_id") != id:
+        raise InvalidDocumentFile(
+            name, f"it is signed, so its workflow_id has to be {id}, as its name says", None
+        )
+    content = read_bytes(name, file_bytes_max)
+    try:
+        reject_private_key(content)
+    except ValueError as error:
+        raise InvalidDocumentFile(name, str(error), None) from None
+    return WorkflowFile(
+        path,
+        source,
+        own,
+        {sig: read_key_or_signature(sig, signature_text) for sig in signature_paths},
+        content,
+    )

@@ -1,0 +1,335 @@
+"""What it takes to make a cluster's workflows those of a folder. Nothing here changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from graphlib import CycleError, TopologicalSorter
+from typing import Any, Literal, NamedTuple, TypeVar
+
+from cli.ui.output import abbreviate_list
+from cli.workflows.definition_files import payload_tree
+from cli.workflows.diff_and_merge import broken_callers, input_compatibility, with_resolved_packages
+from cli.workflows.folder_files import WorkflowFile, WorkflowFolder, exit_on_problems, unread_files
+from node.language.versions.calls import (
+    describe_breakage,
+    find_sub_workflow_calls,
+    input_changes,
+    surely_fails,
+)
+from node.language.versions.difference import DefinitionChange, Tree, diff_definitions, summarize_changes
+from node.language.versions.layout import as_json
+from thaiyyal.client import ApiError, Client, Workflow
+
+T = TypeVar("T")
+SyncState = Literal[
+    "unchanged",
+    "new",
+    "changed",
+    "redrawn",
+    "changed_by_hand",
+    "held",
+    "turned_back",
+    "in_release",
+    "no_file",
+]
+SyncAction = Literal["none", "adopt", "register", "delete"]
+"""adopt: the same version is registered again, so that the cluster knows it as that of the file."""
+
+
+class FolderSyncOptions(NamedTuple):
+    """The options that `plan` and `apply` share."""
+
+    hold: bool
+    prune: bool
+
+
+@dataclass(slots=True)
+class FolderSyncItem:
+    """One workflow of a plan. `seen` and `tree`: its current version. `obstacles` keep the whole plan from being
+    applied; `doubts` do so without --force."""
+
+    id: str
+    file: WorkflowFile | None
+    registered: Workflow | None = None
+    tree: Tree = field(default_factory=dict)
+    state: SyncState = "unchanged"
+    action: SyncAction = "none"
+    detail: str = ""
+    changes: list[DefinitionChange] = field(default_factory=list)
+    compatibility: dict[str, Any] = field(default_factory=lambda: input_compatibility({}, {}))
+    obstacles: list[str] = field(default_factory=list)
+    needs_force: list[str] = field(default_factory=list)
+
+    @property
+    def differs(self) -> bool:
+        """For --check."""
+        return self.action in ("register", "delete") or self.state in ("turned_back", "in_release")
+
+
+async def make_plan(
+    client: Client, folder: WorkflowFolder, options: FolderSyncOptions
+) -> list[FolderSyncItem]:
+    """By id. Ends the command if a file that would be sent is invalid."""
+    registered = {each.id: each async for each in iterate_pages(client.list_workflows)}
+    exit_on_problems(
+        [
+            f"{path} has no `nodes`, and {id} is a registered workflow: mend the file, or move it away"
+            for id, path in folder.others.items()
+            if id in registered and id not in folder.files
+        ]
+    )
+    items = [
+        FolderSyncItem(id, folder.files.get(id), registered.get(id))
+        for id in sorted({*registered, *folder.files})
+    ]
+    without_file = {item.id.lower(): item.id for item in items if item.file is None}
+    problems: list[str] = []
+    for item in items:
+        if item.file is None:
+            item.state, item.action = "no_file", "delete" if options.prune else "none"
+            continue
+        if item.registered is None:
+            _plan_new(item, item.file, without_file, options)
+        else:
+            await _compare(client, item, item.file, options)
+        if item.action == "register":
+            problems += await _validate_file(client, item.file)
+    exit_on_problems(problems)
+    await _find_broken_callers(client, items, options)
+    if any(item.action == "delete" for item in items):
+        await _guard_deletions(client, items, folder, options)
+    return items
+
+
+async def iterate_pages(page: Callable[..., Awaitable[tuple[Sequence[T], Any]]]) -> AsyncIterator[T]:
+    """Of a list that comes in pages."""
+    cursor = None
+    while True:
+        found, cursor = await page(limit=100, cursor=cursor)
+        for each in found:
+            yield each
+        if cursor is None:
+            return
+
+
+def in_apply_order(items: list[FolderSyncItem]) -> list[FolderSyncItem]:
+    """Those with an action: the called before their callers, then deletions. What is only adopted comes last,
+    where its wait for an agreement holds nothing back."""
+    sent = {item.id: item for item in items if item.action == "register"}
+    called = {
+        id: sorted({call.workflow_id for call in find_sub_workflow_calls(item.file.tree)} & sent.keys())
+        for id, item in sent.items()
+        if item.file
+    }
+    while True:
+        try:
+            order = [sent[id] for id in TopologicalSorter(called).static_order()]
+        except CycleError as cycle:
+            callee, caller = cycle.args[1][:2]
+            called[caller].remove(callee)
+        else:
+            return order + [item for action in ("delete", "adopt") for item in items if item.action == action]
+
+
+def _plan_new(
+    item: FolderSyncItem, file: WorkflowFile, without_file: dict[str, str], options: FolderSyncOptions
+) -> None:
+    """`register Order.json` makes the id `order`, and a registration without a name takes the `workflow_id`."""
+    item.state, item.action = "new", "register"
+    for name in (item.id, str(file.tree.get("workflow_id", ""))):
+        if other := without_file.get(name.lower()):
+            item.detail = f"if {file.path.name} is meant as the registered {other}, name the file so"
+            if name == item.id or options.prune:
+                fate = "be deleted with all its versions" if options.prune else "stay as it is"
+                item.needs_force.append(f"{item.detail}; else {other} would {fate}")
+            return
+
+
+async def _compare(
+    client: Client, item: FolderSyncItem, file: WorkflowFile, options: FolderSyncOptions
+) -> None:
+    current = item.registered = await client.get_workflow(item.id)
+    item.tree = payload_tree(current.payload)
+    if as_json(item.tree) != as_json(file.tree):
+        file = replace(file, tree=await with_resolved_packages(client, file.tree))
+    item.changes = diff_definitions(item.tree, file.tree)
+    item.detail = summarize_changes(item.changes)
+    has_labels = current.newest_version is not None
+    releasing = await _version_in_release(client, current)
+    if not item.changes and (current.live_version or not has_labels) and not releasing:
+        if as_json(item.tree) != as_json(file.tree):
+            item.state, item.action = "redrawn", "register"
+        elif has_labels and _should_adopt(current, file):
+            item.action = "adopt"
+        return
+    item.state, item.action = "changed", "register"
+    if not has_labels:
+        return
+    known = await _matching_version(client, current, file.tree) if item.changes else current
+    if known is not None and known.turned_back:
+        item.state, item.action = "turned_back", "none"
+        item.detail = (
+            f"the file is version {known.version}: mend or revert it, or: "
+            f"thaiyyal-node workflows release {item.id}@{known.version}"
+        )
+    elif releasing and known and known.version in (current.version, releasing):
+        item.state, item.action = "in_release", "none"
+        item.detail = f"{item.id}@{releasing} is being released; the file is version {known.version}"
+    elif releasing and not options.hold:
+        item.state = "in_release"
+        item.obstacles.append(
+            f"{item.id}@{releasing} is being released: wait for its end, roll it back, or add --hold"
+        )
+    elif item.changes and (who := await _describe_manual_change(client, current)):
+        item.state, item.detail = "changed_by_hand", who
+        item.needs_force.append(
+            f"{who}; to keep that: thaiyyal-node workflows export {file.path.parent} {item.id} --force"
+        )
+    elif known is not None:
+        item.state, item.detail = "held", f"the file is version {known.version}, which is not live"
+        if options.hold and as_json(payload_tree(known.payload)) == as_json(file.tree):
+            item.action = "none"
+
+
+async def _version_in_release(client: Client, current: Workflow) -> int | None:
+    """The version that is being released to `live`. A release to another label is in nobody's way."""
+    release = (await client.releases.labels(current.id)).release if current.releasing_version else None
+    return current.releasing_version if release is not None and release.label == "live" else None
+
+
+def _should_adopt(current: Workflow, file: WorkflowFile) -> bool:
+    if current.signers and not file.signatures:  # a rule would refuse it, or ask somebody
+        return False
+    return current.applied_version != current.version or len(file.signatures) > len(current.signers)
+
+
+async def _matching_version(client: Client, current: Workflow, tree: Tree) -> Workflow | None:
+    """The version that this definition is, among those that are held, in a release or turned back."""
+    special = (current.applied_version, current.releasing_version)
+    async for each in iterate_pages(
+        lambda limit, cursor: client.list_workflow_versions(current.id, limit=limit, before=cursor)
+    ):
+        if each.version != current.version and (each.turned_back or each.version in special):
+            whole = await client.get_workflow(current.id, version=each.version)
+            if not diff_definitions(payload_tree(whole.payload), tree):
+                return whole
+    return None
+
+
+async def _describe_manual_change(client: Client, current: Workflow) -> str:
+    """Who has made the current version live since the last `apply`; "": nobody. That the applied version is not live
+    does not tell: it may be held, or turned back."""
+    if current.applied_version in (None, current.version) or current.live_version is None:
+        return ""
+    since = ""
+    with suppress(ApiError):  # the oldest versions go by themselves
+        since = (await client.get_workflow(current.id, version=current.applied_version)).created_at
+    for move in (await client.releases.labels(current.id)).moves:
+        if move.label != "live" or move.action not in ("register", "apply", "label", "release"):
+            continue
+        if move.action == "apply" or move.to_version == current.applied_version or move.at < since:
+            return ""
+        if move.to_version == current.version:
+            reason = f" ({move.reason})" if move.reason else ""
+            return f"{move.by or 'somebody'} made version {current.version} live after the last apply{reason}"
+    is_newer = current.version > (current.applied_version or 0)  # the move is forgotten
+    return f"version {current.version} was made live after the last apply" if is_newer else ""
+
+
+async def _validate_file(client: Client, file: WorkflowFile) -> list[str]:
+    try:
+        response = await client.validate(as_json(file.tree))
+    except ApiError as refusal:
+        if refusal.status not in (400, 413, 422):
+            raise
+        return [f"{file.path}: {refusal.detail}"]
+    found = []
+    for problem in response["problems"]:
+        place = file.source.position_of(problem["path"])
+        at = f":{place.line}:{place.column}" if place else ""
+        found.append(f"{file.path}{at}: {problem['path'] or 'workflow'}: {problem['message']}")
+    return found
+
+
+async def _find_broken_callers(
+    client: Client, items: list[FolderSyncItem], options: FolderSyncOptions
+) -> None:
+    """A caller that this plan replaces is judged by its file, and one that it deletes is none."""
+    sent = [(item, item.file) for item in items if item.file and item.action == "register"]
+    deleted = {item.id for item in items if item.action == "delete"}
+    replaced = {f"{item.id}@{item.registered.version}" for item, _ in sent if item.registered}
+    calls = [
+        (item.id, file, call)
+        for item, file in sent
+        for call in find_sub_workflow_calls(file.tree)
+        if call.pin is None
+    ]
+    for item, file in sent:
+        inputs = input_changes(item.tree, file.tree)
+        if item.registered is None or not (inputs.required or inputs.gone):
+            continue
+        fit = item.compatibility = await broken_callers(client, item.registered, file.tree)
+        fit["callers"] = [
+            each
+            for each in fit["callers"]
+            if each["caller"] not in replaced and each["workflow_id"] not in deleted
+        ] + [
+            {
+                "caller": caller.path.name,
+                "workflow_id": id,
+                "step": call.step,
+                "why": why,
+                "certain": surely_fails(call, inputs),
+            }
+            for id, caller, call in calls
+            if call.workflow_id == item.id and (why := describe_breakage(call, inputs))
+        ]
+        certain = [each["caller"] for each in fit["callers"] if each["certain"]]
+        if (certain or fit["hidden_callers"]) and not options.hold:
+            names = abbreviate_list(certain) or "callers that you may not see"
+            item.needs_force.append(f"it breaks {names}")
+
+
+async def _guard_deletions(
+    client: Client, items: list[FolderSyncItem], folder: WorkflowFolder, options: FolderSyncOptions
+) -> None:
+    """A deletion takes all versions along, and nothing brings them back."""
+    starters: dict[str, list[str]] = {}
+    for who, id in _remaining_calls(items, options):
+        starters.setdefault(id, []).append(who)
+    try:
+        async for schedule in iterate_pages(client.schedules.list):
+            id = str(schedule.definition["workflow"]).partition("@")[0]
+            starters.setdefault(id, []).append(f"schedule {schedule.name}")
+    except ApiError as refusal:
+        if refusal.status != 403:
+            raise
+    unread = unread_files(folder.path)
+    is_foreign = not any(item.file and item.registered for item in items)
+    for item in items:
+        if item.action != "delete" or item.registered is None:
+            continue
+        if is_foreign:
+            item.needs_force.append(
+                f"no file in {folder.path} is of a registered workflow: is it the right folder?"
+            )
+        if item.id in starters:
+            item.needs_force.append(f"it has no file, but is started by {abbreviate_list(starters[item.id])}")
+        if item.id in unread:
+            item.needs_force.append(
+                f"it would be deleted, as {unread[item.id]} is not read: it is in a subfolder, or has another ending"
+            )
+        if item.registered.releasing_version:
+            item.needs_force.append(
+                f"it has no file, but {item.id}@{item.registered.releasing_version} is being released"
+            )
+
+
+def _remaining_calls(items: list[FolderSyncItem], options: FolderSyncOptions) -> Iterator[tuple[str, str]]:
+    for item in items:
+        if item.file is not None:
+            stays = item.tree if options.hold or item.action != "register" else {}
+            for call in (*find_sub_workflow_calls(item.file.tree), *find_sub_workflow_calls(stays)):
+                yield item.id, call.workflow_id

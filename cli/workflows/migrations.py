@@ -1,0 +1,187 @@
+"""`workflows migrate` and `workflows migrations`."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import asdict
+from typing import Final
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import DurationParam, json_option, node_option
+from cli.ui.output import age_text, note, one_line, print_json, print_table
+from thaiyyal.api.workflows.migrations import Migration
+from thaiyyal.client import Client
+
+_PROGRESS_INTERVAL_S: Final = 2.0
+_ID_CHARS: Final = 26
+
+
+@click.command("migrate")
+@click.argument("workflow_id", metavar="ID")
+@click.argument("executions", metavar="[EXECUTION]...", nargs=-1)
+@click.option(
+    "--from", "from_version", type=click.IntRange(1), metavar="VERSION", help="All of this version."
+)
+@click.option("--to", required=True, metavar="VERSION", help="A version, or a label such as live.")
+@click.option("--dry-run", is_flag=True, help="Only say which can move, and why the others cannot.")
+@click.option(
+    "--resend-unknown",
+    is_flag=True,
+    help="Also move those with a write whose outcome is unknown: it is sent again under the same key.",
+)
+@click.option(
+    "--hold-for",
+    type=DurationParam(days_max=1),
+    default="10m",
+    show_default=True,
+    help="How long an execution is held for a step that runs.",
+)
+@click.option("--reason", default="", help="For the history of each execution.")
+@click.option("--no-wait", is_flag=True, help="Return when the migration has begun.")
+@change_request_options
+@node_option
+@json_option
+def migrate_command(
+    workflow_id: str,
+    executions: tuple[str, ...],
+    from_version: int | None,
+    to: str,
+    dry_run: bool,
+    resend_unknown: bool,
+    hold_for: float,
+    reason: str,
+    no_wait: bool,
+    addresses: list[str],
+    as_json: bool,
+) -> None:
+    """Move live executions to another version; exit status 1 if some cannot move."""
+    if "@" in workflow_id:
+        raise click.UsageError("Give the id without @, and the versions as --from 7 --to 9.")
+    if from_version is None and not executions:
+        raise click.UsageError("Say which executions move: --from VERSION, or their ids.")
+
+    async def migrate(client: Client) -> Migration:
+        ids = [id if len(id) >= _ID_CHARS else (await client.get(id)).id for id in executions]
+        started = await client.migrations.start(
+            workflow_id,
+            to=to,
+            from_version=from_version,
+            executions=ids or None,
+            resend_unknown=resend_unknown,
+            wait_s=hold_for,
+            reason=reason,
+            dry_run=dry_run,
+        )
+        if dry_run or no_wait:
+            return started
+        return await client.migrations.wait(workflow_id, started.id, on_progress=_progress())
+
+    migration = call_node(addresses, migrate)
+    _print(migration, as_json=as_json)
+    if migration.refused or migration.status == "stopped":
+        raise click.exceptions.Exit(exits.NOT_OK)
+
+
+@click.command("migrations")
+@click.argument("workflow_id", metavar="ID")
+@click.argument("migration_id", metavar="[MIGRATION]", required=False)
+@click.option("--stop", is_flag=True, help="Stop it, or the one that runs. What has moved stays where it is.")
+@change_request_options
+@node_option
+@json_option
+def migrations_command(
+    workflow_id: str, migration_id: str | None, stop: bool, addresses: list[str], as_json: bool
+) -> None:
+    """List the migrations of a workflow, show one, or stop it."""
+    if migration_id is None:
+        found = call_node(addresses, lambda client: client.migrations.list(workflow_id))
+        if not stop:
+            _print_all(workflow_id, found, as_json=as_json)
+            return
+        migration_id = next((each.id for each in found if each.status == "running"), None)
+        if migration_id is None:
+            raise exits.Stop(f"no migration of {workflow_id} runs", exits.NOT_OK)
+    named = workflow_id, migration_id
+    one = call_node(
+        addresses, lambda client: (client.migrations.stop if stop else client.migrations.get)(*named)
+    )
+    _print(one, as_json=as_json)
+
+
+def _progress() -> Callable[[Migration], None]:
+    reported_at, reported = time.monotonic(), ""
+
+    def report(migration: Migration) -> None:
+        nonlocal reported_at, reported
+        if time.monotonic() - reported_at >= _PROGRESS_INTERVAL_S and reported != _counts(migration):
+            if not reported:
+                note(_how_to_stop(migration))
+            reported_at, reported = time.monotonic(), _counts(migration)
+            note(reported)
+
+    return report
+
+
+def _how_to_stop(migration: Migration) -> str:
+    command = f"thaiyyal-node workflows migrations {migration.workflow_id} {migration.id}"
+    return f"the cluster goes on with it by itself; to see it, or with --stop to stop it: {command}"
+
+
+def _counts(migration: Migration) -> str:
+    if migration.status == "dry_run":
+        more = {"cannot": migration.refused}
+    else:
+        more = {
+            "refused": migration.refused,
+            "ended before": migration.ended,
+            "held for a step": migration.held,
+        }
+    moved = "can move" if migration.status == "dry_run" else "moved"
+    rest = "".join(f", {count:,} {what}" for what, count in more.items() if count)
+    return f"{migration.moved:,} of {migration.total:,} {moved} to version {migration.to_version}{rest}"
+
+
+def _print(migration: Migration, *, as_json: bool) -> None:
+    if as_json:
+        print_json(asdict(migration))
+        return
+    if not migration.total:
+        which = f"has version {migration.from_version}" if migration.from_version else "is left to move"
+        click.echo(f"{migration.workflow_id}: no live execution {which}")
+        return
+    outcome = f"; {migration.outcome}" if migration.outcome else ""
+    click.echo(one_line(f"{migration.workflow_id}: {_counts(migration)}{outcome}"))
+    for group in migration.effects:
+        click.echo(f"{group.count:>7,}  {one_line(group.message)}")
+        if group.reason == "letter_stays":
+            click.echo(f"{'':9}thaiyyal-node dead-letters list --workflow {migration.workflow_id}")
+    for group in migration.refusals:
+        click.echo(f"{group.count:>7,}  refused ({group.reason}): {one_line(group.message)}")
+        click.echo(f"{'':9}{' '.join(group.executions[:2])}{' …' if group.count > 2 else ''}")
+    if migration.status == "running":
+        note(_how_to_stop(migration))
+    elif migration.held:
+        note(f"{migration.held:,} with a step under way: judged again when that has ended")
+
+
+def _print_all(workflow_id: str, migrations: tuple[Migration, ...], *, as_json: bool) -> None:
+    if as_json:
+        print_json({"migrations": [asdict(each) for each in migrations]})
+    elif not migrations:
+        note(f"no migration of {workflow_id} is known")
+    else:
+        rows = [
+            (
+                *(each.id, each.status, each.from_version or "", each.to_version),
+                *(each.total, each.moved, each.refused, age_text(each.started_at), each.by, each.reason),
+            )
+            for each in migrations
+        ]
+        print_table(
+            ("ID", "STATUS", "FROM", "TO", "TOTAL", "MOVED", "REFUSED", "BEGUN", "BY", "REASON"), rows
+        )

@@ -1,0 +1,92 @@
+"""Labels, releases and broken callers, for people."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from cli.ui.output import age_text, one_line
+from thaiyyal.api.workflows.releases import CanaryStatistics, LabelMove, Release, VersionUsage, WorkflowLabels
+from thaiyyal.models import Compatibility
+
+
+def compatibility_lines(found: Compatibility) -> list[str]:
+    """None where nothing changes for callers."""
+    lines = [
+        f"{what}: {', '.join(names)}"
+        for what, names in (("inputs now required", found.required), ("inputs gone", found.gone))
+        if names
+    ]
+    for each in found.callers:
+        step = f", step {each.step}" if each.step else ""
+        lines.append(f"{'breaks' if each.certain else 'may break'} {each.caller}{step}: {each.why}")
+    if found.hidden_callers:
+        lines.append(f"breaks {found.hidden_callers} more, not named here")
+    return list(map(one_line, lines))
+
+
+def label_lines(found: WorkflowLabels) -> list[str]:
+    """Where each points."""
+    lines, release = [], found.running
+    for label in found.labels.values():
+        at = f"version {label.version}"
+        if release is not None and release.label == label.name:
+            at = f"version {release.new.version} for {release.share:g} %, {at} for {100 - release.share:g} %"
+        lines.append(f"{found.id}@{label.name}: {at}")
+    return lines or [f"{found.id} has no labels: it is started by version only"]
+
+
+def release_lines(release: Release) -> list[str]:
+    """Both versions, and what it waits for or has come to."""
+    head = f"release of {release.name}: {release.status.replace('_', ' ')}"
+    if release.ended_at is not None:
+        head, last = f"{head} {age_text(release.ended_at)}, at {release.share:g} %", release.outcome
+    else:
+        steps = ", ".join([f"{step:g}" for step in release.steps])
+        drawn = f", drawn by {release.by_key}" if release.by_key else ""
+        head += f", step {release.step + 1} of {len(release.steps)} ({steps} %){drawn}{_time_left(release)}"
+        last = f"waits for {release.waits_for}"
+    return [
+        one_line(head),
+        f"  {_version_stats_text(release.old)}",
+        f"  {_version_stats_text(release.new)}",
+        f"  {one_line(last)}",
+    ]
+
+
+def use_lines(use: VersionUsage) -> list[str]:
+    """Which versions and nodes are still needed."""
+    counts = ", ".join([f"{count} of version {version}" for version, count in use.executions.items()])
+    lines = [f"live executions: {counts}"] if counts else []
+    for each in use.node_labels:
+        labels = ",".join([f"{name}={value}" for name, value in each.labels.items()])
+        where = f" with {labels}" * bool(labels) + f" in region {each.region}" * bool(each.region)
+        by = [f"{each.executions} live execution{'s' * (each.executions > 1)}"] if each.executions else []
+        by += ["new starts"] if each.starts else []
+        versions = ", ".join(map(str, each.versions))
+        lines.append(
+            one_line(
+                f"nodes{where}: {each.nodes or 'none'}, needed by {' and '.join(by)} (version {versions})"
+            )
+        )
+    return lines
+
+
+def move_text(move: LabelMove) -> str:
+    """`7 → 8 for 25 %`."""
+    share = f" for {move.share:g} %" if move.share < 100 else ""
+    return f"{move.from_version or '-'} → {move.to_version or '-'}{share}"
+
+
+def _time_left(release: Release) -> str:
+    if release.next_at is None:
+        return ""
+    now, due = datetime.now(UTC), datetime.fromisoformat(release.next_at)
+    return f", for at least {age_text(now.isoformat(), due).removesuffix(' ago')} more" if due > now else ""
+
+
+def _version_stats_text(side: CanaryStatistics) -> str:
+    earlier = f" ({side.earlier} from before)" if side.earlier else ""
+    running = f", {side.under_way} under way" if side.under_way else ""
+    low, high = side.interval
+    interval = f" ({low * 100:.1f} to {high * 100:.1f} %)" if side.judged else ""
+    return f"version {side.version}: {side.judged} judged{earlier}{running}, {side.bad} bad{interval}"

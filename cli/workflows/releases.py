@@ -1,0 +1,291 @@
+"""`workflows release`, `hold`, `go-on`, `rollback`, `label` and `labels`: what moves a label, and where it is."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import suppress
+from typing import Any, Final
+
+import click
+
+from cli.common import exits
+from cli.common.approval_options import change_request_options
+from cli.common.node_calls import call_node
+from cli.common.options import DurationParam, json_option, node_option, parse_workflow_ref
+from cli.ui.output import age_text, note, one_line, out_console, print_json, print_table
+from cli.workflows.release_output import compatibility_lines, label_lines, move_text, release_lines, use_lines
+from node.language.classification.changes import describe_classification_changes
+from thaiyyal.api.workflows.names import LIVE
+from thaiyyal.api.workflows.releases import WorkflowLabels
+from thaiyyal.client import Client, ClientError
+
+_POLL_INTERVAL_S: Final = 1.0
+
+reason_option: Final = click.option(
+    "--reason", default="", help="Why; it is kept with the move of the label."
+)
+force_option: Final = click.option("--force", is_flag=True, help="Go on although callers break.")
+every_option: Final = click.option(
+    "--every",
+    "every_s",
+    type=DurationParam(30),
+    default="15m",
+    show_default=True,
+    help="How long each step is watched, at least.",
+)
+min_option: Final = click.option(
+    "--min",
+    type=click.IntRange(1),
+    default=30,
+    show_default=True,
+    help="Executions of the version that are judged before it goes on.",
+)
+by_option: Final = click.option(
+    "--by", "by_key", metavar="inputs.NAME", help="Draw shares from this input, so that nobody changes sides."
+)
+
+
+def read_shares(context: click.Context, parameter: click.Parameter, text: str | None) -> list[float]:
+    """`5%,25%,100%`, in percent."""
+    if text is None:
+        return []
+    parts = [part.strip().removesuffix("%").strip() for part in text.split(",")]
+    if not all(re.fullmatch(r"[0-9]{1,3}(\.[0-9]{1,2})?", part) and 0 < float(part) <= 100 for part in parts):
+        raise click.BadParameter(f"{text!r}: give shares from 0.01% to 100%, as in 5%,25%,100%")
+    return list(map(float, parts))
+
+
+@click.command("release")
+@click.argument("name", metavar="ID@VERSION")
+@click.option(
+    "--steps",
+    metavar="5%,25%,100%",
+    callback=read_shares,
+    help="Shares of the starts; without it, all at once.",
+)
+@every_option
+@min_option
+@by_option
+@click.option("--label", default=LIVE, show_default=True, help="The label that moves.")
+@click.option("--follow", is_flag=True, help="Stay until it has ended; exit status 1 unless it completed.")
+@reason_option
+@force_option
+@change_request_options
+@node_option
+@json_option
+def release_command(name: str, follow: bool, addresses: list[str], as_json: bool, **terms: Any) -> None:
+    """Move the starts to a version, step by step; it turns back by itself when that is worse."""
+    id, _ = parse_workflow_ref(name)
+    if "@" not in name:
+        raise click.UsageError(
+            f"say which version, as in {id}@8; `thaiyyal-node workflows labels {id}` names the newest"
+        )
+    found = call_node(addresses, lambda client: client.releases.release(name, **terms))
+    if not follow or found.running is None:
+        _print(found, as_json=as_json)
+        if found.running is not None and not as_json:
+            note(f"look at it: thaiyyal-node workflows labels {id}")
+        return
+    _print_compatibility(found)
+    ended, is_complete = call_node(addresses, lambda client: _follow(client, found))
+    _print(ended, as_json=as_json)
+    if not is_complete:
+        raise exits.Stop(f"the release of {found.running.name} has not completed", exits.NOT_OK)
+
+
+async def _follow(client: Client, found: WorkflowLabels) -> tuple[WorkflowLabels, bool]:
+    """Until it has ended; and whether it has completed. The moves tell: the next release may have begun by then."""
+    assert found.running is not None
+    label, waited = found.running.label, ""
+    last_reported = (
+        next(move.number for move in found.moves if move.label == label and move.action == "release") - 1
+    )
+    while True:
+        for move in reversed(found.moves):
+            if move.number > last_reported and move.label == label:
+                last_reported = move.number
+                note(one_line(f"{move.action.replace('_', ' ')}  {move_text(move)}  {move.reason}").rstrip())
+                if move.action in ("complete", "turn_back", "rollback", "expire"):
+                    return found, move.action == "complete"
+        if found.running is None:
+            return found, False
+        if waited != (waited := found.running.waits_for.partition(":")[0]):
+            note(f"  waits for {found.running.waits_for}")
+        await asyncio.sleep(_POLL_INTERVAL_S)
+        found = await client.releases.labels(found.id)
+
+
+@click.command("hold")
+@click.argument("name", metavar="ID[@VERSION]")
+@reason_option
+@change_request_options
+@node_option
+@json_option
+def hold_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Keep a release at its share; it still turns back by itself."""
+    id, _, seen = _parse_label(name)
+    _print(
+        call_node(addresses, lambda client: client.releases.hold(id, reason=reason, if_version=seen)),
+        as_json=as_json,
+    )
+
+
+@click.command("go-on")
+@click.argument("name", metavar="ID[@VERSION]")
+@reason_option
+@change_request_options
+@node_option
+@json_option
+def go_on_command(name: str, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Let a held release run again; one that runs takes its next step without waiting."""
+    id, _, seen = _parse_label(name)
+    _print(
+        call_node(addresses, lambda client: client.releases.go_on(id, reason=reason, if_version=seen)),
+        as_json=as_json,
+    )
+
+
+@click.command("rollback")
+@click.argument("name", metavar="ID[@LABEL]")
+@click.option(
+    "--from",
+    "seen",
+    metavar="VERSION",
+    type=click.IntRange(1),
+    help="Only while the label is at this version.",
+)
+@reason_option
+@change_request_options
+@node_option
+@json_option
+def rollback_command(name: str, seen: int | None, reason: str, addresses: list[str], as_json: bool) -> None:
+    """Point live to where it was before, also in the middle of a release."""
+    id, label, number = _parse_label(name)
+    if number is not None:
+        raise click.UsageError(
+            f"to leave version {number}: rollback {id} --from {number}; to go to it: release {name}"
+        )
+
+    async def work(client: Client) -> tuple[WorkflowLabels, list[str]]:
+        found = await client.releases.rollback(id, label=label, reason=reason, if_version=seen)
+        with suppress(ClientError):  # it is done, also for who may not read the workflow
+            return found, await _rollback_notes(client, found, label)
+        return found, []
+
+    found, lines = call_node(addresses, work)
+    _print(found, as_json=as_json)
+    for line in lines:
+        note(line)
+
+
+async def _rollback_notes(client: Client, found: WorkflowLabels, label: str) -> list[str]:
+    move = next(each for each in found.moves if each.label == label and each.action == "rollback")
+    old, new, use = move.from_version or 0, move.to_version, await client.releases.use(found.id)
+    lines = (
+        compatibility_lines(await client.releases.compatibility(found.id, version=new, against=old))
+        if label == LIVE
+        else []
+    )
+    if label == LIVE:
+        lines.insert(
+            0, f"version {old} is turned back: only `workflows release {found.id}@{old}` makes it live again"
+        )
+    payloads = [(await client.get_workflow(found.id, version=each)).payload for each in (old, new)]
+    if changes := describe_classification_changes(*payloads):
+        lines += [
+            "warning: this changes what is masked, found and erased",
+            *[f"  {one_line(each)}" for each in changes],
+        ]
+    lines += use_lines(use)
+    if old in use.executions:
+        lines.append(
+            f"they keep their version; to move them: thaiyyal-node workflows migrate {found.id} "
+            f"--from {old} --to {new} --dry-run"
+        )
+    return lines
+
+
+@click.command("label")
+@click.argument("name", metavar="ID@VERSION")
+@click.argument("label")
+@click.option("--delete", is_flag=True, help="Delete the label of the workflow ID instead.")
+@reason_option
+@force_option
+@change_request_options
+@node_option
+@json_option
+def label_command(
+    name: str, label: str, delete: bool, addresses: list[str], as_json: bool, **said: Any
+) -> None:
+    """Point a label of your own, such as staging, to a version."""
+    id, _, seen = _parse_label(name)
+    if delete:
+        found = call_node(
+            addresses, lambda client: client.releases.delete_label(id, label, if_version=seen, **said)
+        )
+    else:
+        found = call_node(addresses, lambda client: client.releases.set_label(name, label, **said))
+    _print(found, as_json=as_json)
+
+
+@click.command("labels")
+@click.argument("name", metavar="ID")
+@node_option
+@json_option
+def labels_command(name: str, addresses: list[str], as_json: bool) -> None:
+    """Show where the labels of a workflow point, its release, and who moved them why."""
+    id, _ = parse_workflow_ref(name)
+    found = call_node(addresses, lambda client: client.releases.labels(id))
+    if as_json:
+        print_json(found.raw)
+        return
+    lines = [*label_lines(found), f"newest version: {found.newest_version}"]
+    for line in lines + (release_lines(found.release) if found.release is not None else []):
+        out_console().print(line)
+    if found.moves:
+        out_console().print()
+        print_table(
+            ("WHEN", "LABEL", "WHAT", "VERSION", "WHO", "WHY"),
+            [
+                (
+                    age_text(move.at),
+                    move.label,
+                    move.action.replace("_", " "),
+                    move_text(move),
+                    one_line(move.by or "the cluster"),
+                    one_line(move.reason),
+                )
+                for move in found.moves
+            ],
+        )
+
+
+def _parse_label(name: str) -> tuple[str, str, int | None]:
+    """(id, label, version)."""
+    id, pin = parse_workflow_ref(name)
+    return (id, LIVE, pin) if isinstance(pin, int) else (id, pin or LIVE, None)
+
+
+def _print_compatibility(found: WorkflowLabels) -> None:
+    for line in compatibility_lines(found.compatibility) if found.compatibility is not None else ():
+        note(line)
+
+
+def _print(found: WorkflowLabels, *, as_json: bool) -> None:
+    if as_json:
+        print_json(found.raw)
+        return
+    _print_compatibility(found)
+    for line in label_lines(found) + (release_lines(found.running) if found.running is not None else []):
+        out_console().print(line)
+
+
+COMMANDS: Final = (
+    release_command,
+    hold_command,
+    go_on_command,
+    rollback_command,
+    label_command,
+    labels_command,
+)

@@ -1,0 +1,97 @@
+"""What the server tells the audit log of a call: commands tell of themselves, and calls that leave none do not."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from node.api.responses.replies import AnyReply, Reply
+from node.api.router import Route
+from node.authorization.permissions import Permission
+from node.caller import Caller, current_caller
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
+
+if TYPE_CHECKING:
+    from node.api.server import ApiRequest
+
+_READ_ONLY_PERMISSIONS: Final = frozenset(
+    {
+        Permission.READ,
+        Permission.WORKFLOWS,
+        Permission.AUDIT,
+        Permission.CLUSTER,
+    }
+)
+"""Routes with these permissions change nothing, whatever their method."""
+
+
+def is_read_only_route(route: Route) -> bool:
+    """Does it only read?"""
+    return route.permission in _READ_ONLY_PERMISSIONS or route.method == "GET" or route.is_envelope
+
+
+class _Problem(msgspec.Struct):
+    code: str = ""
+
+
+_problem_of: Final = msgspec.json.Decoder(_Problem).decode
+
+
+def audit_report_of(
+    request: ApiRequest, route: Route, parameters: Mapping[str, str], reply: AnyReply
+) -> ReportedCall | None:
+    """Of a denied call, of a changing one that was refused, and of one whose route says so.
+
+    Its target is the variable parts of the path. In an address without a login the last one is a login.
+    """
+    status = reply.status
+    if status < 400 and not (route.is_audited or route.is_counted):
+        return None
+    caller = current_caller() or Caller(
+        "anonymous", CLUSTER, "", "none", request.remote or "", request.request_id
+    )
+    is_open = route.permission is Permission.OPEN
+    is_read_only = route.permission in _READ_ONLY_PERMISSIONS or request.method == "GET" or route.is_envelope
+    is_anonymous = is_open and caller.method == "none"
+    if status >= 400 and status not in (401, 403) and (is_read_only or is_anonymous):
+        return None
+    target = list(parameters.values())[: -1 if is_open else None]
+    outcome = DONE if status < 400 else _outcome(reply)
+    return ReportedCall(caller.as_logged(), route.name, " ".join(target), outcome)
+
+
+def _outcome(reply: AnyReply) -> str:
+    """The stable code of a problem."""
+    if isinstance(reply, Reply):
+        try:
+            code = _problem_of(reply.body).code
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            code = ""
+        if code:
+            return code
+    return f"http_{reply.status}"
+
+
+def is_internal_error(reply: AnyReply) -> bool:
+    """Of ours; the routes of the original answer 500 for a workflow that fails, too."""
+    return reply.status == 500 and _outcome(reply) == "internal"
+
+
+class _Failure(msgspec.Struct):
+    detail: str = ""
+    error: str = ""  # the original server's, with its details
+    details: str = ""
+
+
+_failure_of: Final = msgspec.json.Decoder(_Failure).decode
+
+
+def describe_failed_reply(reply: AnyReply) -> str:
+    """What an answer that is no success says of it, for people."""
+    try:
+        failure = _failure_of(reply.body) if isinstance(reply, Reply) else _Failure()
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        failure = _Failure()
+    return failure.detail or ": ".join(filter(None, (failure.error, failure.details))) or str(reply.status)

@@ -1,0 +1,314 @@
+"""From what a request shows to who it is: the API's one way in.
+
+    Authorization: Bearer tnl1-…    the node's credential for the user that runs it (local_access.py)
+    Authorization: Bearer tna1-…    a token of the cluster (api_tokens.py)
+    Authorization: Bearer tns1-…    a session token, which stands for one of the two above (features/sessions)
+    Authorization: Bearer eyJ…      a JWT of the configured issuer (jwt_tokens.py)
+    a client certificate            of the configured authority (tls.py)
+
+What is shown and not accepted is refused, whatever else is shown. Nothing here says which part of a credential was
+wrong; the text says what to do. `X-Thaiyyal-Tenant` chooses among the tenants that a caller has.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, NamedTuple, Protocol, runtime_checkable
+
+from msgspec import Struct
+
+from node.api.auth.local_access import PREFIX as LOCAL_PREFIX
+from node.api.auth.local_access import LocalCredential
+from node.authorization.permissions import role_in
+from node.caller import DEFAULT_TENANT, RECOVERY, Caller
+from node.coordinator.state.auth import api_tokens
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken
+from node.errors import Forbidden, ThaiyyalError
+
+TENANT_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", re.ASCII)
+SESSION_PREFIX: Final = "tns1-"
+VERIFIED_MAX: Final = 10_000  # some 500 bytes each; then they are verified anew
+CREDENTIAL_CHARS_MAX: Final = 16 * 1024  # a JWT with many groups
+
+
+class Unauthenticated(ThaiyyalError):
+    """Nobody knows who asks."""
+
+    code = "unauthenticated"
+    definite = True
+    http_status = 401
+
+
+class TokenSuspended(Unauthenticated):
+    """The token is from before a restore or recovery, and no admin has confirmed it yet."""
+
+    what_to_do = "Ask an admin to confirm the token with `thaiyyal-node access confirm ID`."
+
+
+class CredentialTooLong(ThaiyyalError):
+    """It is not looked at."""
+
+    code = "headers_too_large"
+    definite = True
+    http_status = 431
+
+
+class AuthenticatedIdentity(Struct, frozen=True):
+    """Who somebody is, and the role that they have in each tenant; `ALL_TENANTS` is one of the keys."""
+
+    subject: str
+    method: str
+    roles: dict[str, str]
+    requests_per_s_max: float = 0.0
+    groups: tuple[str, ...] = ()
+    login_at: float = 0.0
+    """As `Caller` has it."""
+    issued_at: float = 0.0
+    documents_only: bool = False
+
+
+class NoRoleAssigned(Forbidden):
+    """The issuer knows them, and nothing that it says gives them a role here."""
+
+    what_to_do = (
+        "Whoever runs the nodes lets a group of yours in: `start --oidc-grant GROUP=guest`, or another role."
+    )
+
+    def __init__(self, message: str, identity: AuthenticatedIdentity) -> None:
+        super().__init__(message)
+        self.identity = identity
+
+
+class RequestCredentials(NamedTuple):
+    """What a request shows of its caller."""
+
+    authorization: str | None = None
+    tenant: str | None = None
+    address: str = ""
+    request_id: str = ""
+    certificate: Callable[[], Mapping[str, Any] | None] = lambda: None
+    """The verified certificate of the connection, as `ssl` gives it."""
+
+
+@runtime_checkable
+class TokenSource(Protocol):
+    """Where the cluster's tokens are known."""
+
+    async def create(self, *, name: str, tenant: str, role: str, ttl_s: float) -> tuple[ApiToken, str]:
+        """A new one and its text."""
+        ...
+
+    async def find(self, id: str) -> ApiToken | None:
+        """May be some seconds old on nodes without a replica. Raises Unavailable when nobody can tell."""
+        ...
+
+    def used(self, token: ApiToken) -> None:
+        """It has let somebody in."""
+        ...
+
+
+@runtime_checkable
+class SessionSource(Protocol):
+    """Knows the sessions of the console and the revoked JWTs. Both methods raise Unavailable if they cannot tell."""
+
+    async def token_id_of(self, text: str) -> str:
+        """Return the id of the API token that started a session, or "" for the local credential.
+
+        Raises Unauthenticated if the session is unknown or has ended.
+        """
+        ...
+
+    async def is_revoked(self, jwt: str) -> bool:
+        """Return whether the holder of a valid JWT has logged out."""
+        ...
+
+
+class Authenticator:
+    """Of one node. Without `local` and everything else nobody gets in; `open_to_all` lets everybody in as admin."""
+
+    def __init__(
+        self,
+        *,
+        local: LocalCredential | None = None,
+        tokens: TokenSource | None = None,
+        sessions: SessionSource | None = None,
+        jwt: Callable[[str], Awaitable[AuthenticatedIdentity]] | None = None,
+        certificate: Callable[[Mapping[str, Any]], AuthenticatedIdentity] | None = None,
+        open_to_all: bool = False,
+        clock: Callable[[], float] = time.time,
+    ) -> None:
+        self._local = local
+        self._tokens = tokens
+        self._sessions = sessions
+        self._jwt = jwt
+        self._certificate = certificate
+        self.is_open = open_to_all
+        self._verified: dict[str, tuple[ApiToken, AuthenticatedIdentity]] = {}
+        """What was shown, and proved right: half of the cost of a login is saved from the second request on."""
+        self._clock = clock
+
+    @property
+    def has_external_identities(self) -> bool:
+        """Are there logins that nobody in the cluster can make?"""
+        return self._jwt is not None or self._certificate is not None
+
+    async def authenticate(self, credentials: RequestCredentials) -> AuthenticatedIdentity:
+        """Who asks. Raises Unauthenticated, and Unavailable when it cannot be told now."""
+        if credentials.authorization is not None:
+            return await self._by_header(credentials.authorization)
+        if self._certificate is not None:
+            certificate = credentials.certificate()
+            if certificate:
+                return self._certificate(certificate)
+        if self.is_open:
+            return _ANONYMOUS_ADMIN
+        raise Unauthenticated("the request shows no token")
+
+    async def _by_header(self, header: str) -> AuthenticatedIdentity:
+        scheme, _, credential = header.partition(" ")
+        credential = credential.strip()
+        if len(credential) > CREDENTIAL_CHARS_MAX:
+            raise CredentialTooLong(
+                f"the token is too long (limit: credential_chars_max={CREDENTIAL_CHARS_MAX})"
+            )
+        if scheme.lower() != "bearer" or not credential:
+            raise Unauthenticated("the Authorization header is not `Bearer TOKEN`")
+        if credential.startswith(LOCAL_PREFIX):
+            if self._local is not None and self._local.matches(credential):
+                return self._local_identity(self._local)
+            raise Unauthenticated(
+                "the local credential is not that of this node as it runs now: a node makes a new one at each start"
+            )
+        if credential.startswith(api_tokens.PREFIX):
+            return await self._by_token(credential)
+        if self._sessions is not None and credential.startswith(SESSION_PREFIX):
+            return await self._by_session(await self._sessions.token_id_of(credential))
+        if self._jwt is not None and credential.count(".") == 2:
+            identity = await self._jwt(credential)
+            if self._sessions is not None and await self._sessions.is_revoked(credential):
+                raise Unauthenticated("the token was revoked when its user logged out")
+            return identity
+        raise Unauthenticated("the token is none that this node knows")
+
+    def _local_identity(self, local: LocalCredential) -> AuthenticatedIdentity:
+        return AuthenticatedIdentity(local.subject, "local", {ALL_TENANTS: "admin"}, login_at=self._clock())
+
+    async def _by_session(self, token_id: str) -> AuthenticatedIdentity:
+        """Return the grants of the credential that started a session, which ends together with that credential."""
+        if not token_id and self._local is not None:
+            return self._local_identity(self._local)
+        token = await self._tokens.find(token_id) if self._tokens is not None else None
+        if token is None:
+            raise Unauthenticated("the API token that started this session was revoked")
+        return self._token_identity(token)
+
+    async def _by_token(self, credential: str) -> AuthenticatedIdentity:
+        verified = self._verified.get(credential)
+        if verified is not None:
+            assert self._tokens is not None
+            known, identity = verified
+            if (
+                known.expires_at > self._clock()
+                and not known.above_until
+                and await self._tokens.find(known.id) == known
+            ):
+                self._tokens.used(known)
+                return identity
+            self._verified.pop(credential, None)
+        parsed = api_tokens.parse(credential)
+        token = (
+            await self._tokens.find(parsed[0]) if parsed is not None and self._tokens is not None else None
+        )
+        if parsed is None or token is None or not api_tokens.matches(token, parsed[1]):
+            raise Unauthenticated("the token is unknown, or was revoked")
+        identity = self._token_identity(token)
+        if len(self._verified) >= VERIFIED_MAX:
+            self._verified.clear()
+        self._verified[credential] = token, identity
+        return identity
+
+    def _token_identity(self, token: ApiToken) -> AuthenticatedIdentity:
+        """Return the grants of an API token. Raises Unauthenticated if it is no longer valid."""
+        if token.expires_at <= self._clock():
+            raise Unauthenticated("the token has expired")
+        if token.suspended:
+            raise TokenSuspended(
+                f"the token {token.id} is suspended, because the cluster was restored or recovered"
+            )
+        assert self._tokens is not None
+        self._tokens.used(token)
+        subject = f"token:{token.id} ({token.name})"
+        roles = {token.tenant: token.role}
+        method = RECOVERY if token.above_until > self._clock() else "token"
+        return AuthenticatedIdentity(
+            subject,
+            method,
+            roles,
+            token.requests_per_s_max,
+            login_at=token.created_at,
+            documents_only=token.documents_only,
+        )
+
+
+_ANONYMOUS_ADMIN: Final = AuthenticatedIdentity("anonymous", "none", {ALL_TENANTS: "admin"})
+
+
+def caller_of(identity: AuthenticatedIdentity, credentials: RequestCredentials) -> Caller:
+    """The caller for the tenant that the request is about: the one it names, else its only one, else `default`.
+
+    Raises Forbidden for a tenant that is not the caller's, known or not.
+    """
+    roles = identity.roles
+    tenant = credentials.tenant
+    if tenant is None and len(roles) == 1:  # nearly always
+        [(only, role)] = roles.items()
+        for_all = only == ALL_TENANTS
+        return Caller(
+            identity.subject,
+            DEFAULT_TENANT if for_all else only,
+            role,
+            identity.method,
+            credentials.address,
+            credentials.request_id,
+            for_all,
+            identity.groups,
+            identity.login_at,
+            issued_at=identity.issued_at,
+        )
+    if tenant is None:
+        named = [each for each in roles if each != ALL_TENANTS]
+        tenant = DEFAULT_TENANT
+        if tenant not in roles and ALL_TENANTS not in roles:
+            listed = ", ".join(sorted(named)[:10])
+            raise Forbidden(f"say for which tenant this is, with the header X-Thaiyyal-Tenant: {listed}")
+    elif not TENANT_NAME.fullmatch(tenant):
+        raise Forbidden("the header X-Thaiyyal-Tenant has no name of a tenant")
+    role, for_all = role_in(roles, tenant)
+    if not role:
+        raise Forbidden(f"the caller has no role in tenant {tenant}")
+    return Caller(
+        identity.subject,
+        tenant,
+        role,
+        identity.method,
+        credentials.address,
+        credentials.request_id,
+        for_all,
+        identity.groups,
+        identity.login_at,
+        issued_at=identity.issued_at,
+    )
+
+
+def printable(text: str, chars_max: int = 200) -> str:
+    """A name from outside, for subjects, logs and the audit: one line, nothing that a terminal would act on."""
+    return "".join(char if char.isprintable() else "?" for char in text[:chars_max])
+
+
+WHAT_TO_DO: Final = (
+    "Commands of the user that runs the node need no token; for curl: `thaiyyal-node access header | curl -H @- URL`. "
+    "Others ask an admin for a token (`thaiyyal-node access create NAME --role viewer`), and set THAIYYAL_API_TOKEN, "
+    "or send `Authorization: Bearer TOKEN`."
+)

@@ -1,0 +1,195 @@
+"""Who is let in to a route: by what a request shows, at the caller's rate, and by role or by rules and grants."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from msgspec.structs import replace
+
+from node.api.audit.activity import CallerActivityRecorder
+from node.api.auth.authentication import (
+    AuthenticatedIdentity,
+    NoRoleAssigned,
+    RequestCredentials,
+    Unauthenticated,
+    caller_of,
+)
+from node.api.auth.origins import OriginPolicy
+from node.api.auth.policy_checks import caller_for_route, enforce_policy, resource_of_route
+from node.api.auth.rate_limits import CallerRateLimiter
+from node.api.dependencies import ApiDependencies
+from node.api.requests.privacy_headers import MASKS_HEADER, REASON_HEADER, apply_privacy_headers
+from node.api.requests.short_ids import resolve_execution_id
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.authorization.permissions import Permission, describe_missing_permission, permits
+from node.caller import DEFAULT_TENANT, RECOVERY, Caller, masked_reads, set_caller
+from node.cluster.access_freshness import CUT_OFF_S_MAX, LAG_S_MAX
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.errors import Forbidden, NotFound, ThaiyyalError
+
+if TYPE_CHECKING:
+    from node.api.server import ApiRequest
+
+FAILED_LOGINS_PER_S_MAX: Final = 20.0
+"""From one address: nobody guesses 256 bits, but each try costs time and a line of the audit log."""
+
+
+class DocumentsOnly(Forbidden):
+    """A token for trusted documents has asked for something else."""
+
+    what_to_do = (
+        "Send a `documentId` to /v1/graphql. An admin trusts another document by `thaiyyal-node access documents put "
+        "FILE`."
+    )
+
+
+class _Run(Protocol):
+    """See `ApiServer.run`."""
+
+    def __call__(self, work: Coroutine[Any, Any, None], *, name: str) -> None: ...
+
+
+class RequestGuard:
+    """Of one server."""
+
+    def __init__(
+        self,
+        node: ApiDependencies,
+        rate_limiter: CallerRateLimiter,
+        activity: CallerActivityRecorder,
+        origins: OriginPolicy,
+        run: _Run,
+    ) -> None:
+        self._node = node
+        self._authenticator = node.authenticator
+        self._rate_limiter = rate_limiter
+        self._activity = activity
+        self._origins = origins
+        self._run = run
+
+    async def admit(
+        self,
+        request: ApiRequest,
+        route: Route,
+        parameters: Mapping[str, str],
+        headers: Mapping[str, str] | None = None,
+    ) -> tuple[Caller, RequestCredentials | None]:
+        """Who asks, when the route is for them, and by what. `headers`: in the place of the request's own. Raises
+        Unauthenticated, Forbidden, Overloaded."""
+        address = request.remote or ""
+        if route.permission is Permission.OPEN:
+            caller = Caller("anonymous", DEFAULT_TENANT, "", "none", address, request.request_id)
+            set_caller(caller)
+            return caller, None
+        if self._authenticator.is_open:
+            self._origins.check_host(request.headers)
+        headers = request.headers if headers is None else headers
+        credentials = RequestCredentials(
+            headers.get("Authorization"),
+            headers.get("X-Thaiyyal-Tenant"),
+            address,
+            request.request_id,
+            request.peer_certificate,
+        )
+        try:
+            identity = await self._authenticator.authenticate(credentials)
+        except Unauthenticated:
+            if credentials.authorization is not None:
+                self._rate_limiter.take(
+                    f"failed logins from {address}", FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max"
+                )
+            raise
+        except NoRoleAssigned as error:
+            self._report_login(error.identity)
+            set_caller(
+                Caller(error.identity.subject, "", "", error.identity.method, address, request.request_id)
+            )
+            raise
+        if identity.method == "jwt":
+            self._report_login(identity)
+        if identity.requests_per_s_max:
+            self._rate_limiter.take(identity.subject, identity.requests_per_s_max, limit="requests_per_s_max")
+        if route.is_tenantless and credentials.tenant is None and ALL_TENANTS not in identity.roles:
+            credentials = credentials._replace(tenant=min(identity.roles, default=None))
+        try:
+            caller = caller_of(identity, credentials)
+        except Forbidden:  # the audit log says who was denied
+            set_caller(Caller(identity.subject, "", "", identity.method, address, request.request_id))
+            raise
+        self._activity.record_login(caller, time.monotonic())
+        if REASON_HEADER in headers or MASKS_HEADER in headers:
+            caller = apply_privacy_headers(caller, headers)
+        set_caller(caller)
+        if identity.documents_only:
+            if not route.is_envelope:
+                raise DocumentsOnly(
+                    f"{caller.subject} may run trusted documents of GraphQL, and ask nothing else"
+                )
+            caller = replace(caller, documents_only=True)
+        return await self.authorize(caller, route, parameters), credentials
+
+    async def charge_extra_request(self, credentials: RequestCredentials | None) -> None:
+        """A request asks for one more change: towards the caller's rate it is one more request. Raises as `let_in`."""
+        if (
+            credentials is not None
+            and (identity := await self._authenticator.authenticate(credentials)).requests_per_s_max
+        ):
+            self._rate_limiter.take(identity.subject, identity.requests_per_s_max, limit="requests_per_s_max")
+
+    def _report_login(self, login: AuthenticatedIdentity) -> None:
+        change_requests = self._node.change_requests
+        if change_requests is not None and change_requests.is_news(login):
+            self._run(change_requests.pass_on(login), name="api.login_seen")
+
+    async def authorize(self, caller: Caller, route: Route, parameters: Mapping[str, str]) -> Caller:
+        """The caller as it goes on: by rules and grants where there are any, else by its role. Raises Forbidden."""
+        policies = self._node.policies
+        if policies is not None and caller.method != RECOVERY and route.permission is not Permission.OPEN:
+            has_policies = policies.are_given(caller)
+            if has_policies or (has_policies is None and await policies.learn(caller.tenant)):
+                caller = caller_for_route(caller, route)
+                resource = (
+                    None if route.resource == CHECKED_ON_LOOKUP else resource_of_route(route, parameters)
+                )
+                if resource is not None and not policies.is_known_to_permit(
+                    caller, route.permission_name, resource
+                ):
+                    await enforce_policy(policies, caller, route.permission, resource)
+                set_caller(caller)
+                return caller
+        if not permits(caller, route.permission):
+            raise Forbidden(describe_missing_permission(caller, route.permission))
+        return caller
+
+    async def is_still_authorized(
+        self,
+        credentials: RequestCredentials | None,
+        route: Route,
+        parameters: Mapping[str, str],
+        headers: Mapping[str, str],
+    ) -> bool:
+        """Return whether an open stream's credentials are still valid and permitted. A stream that cannot be checked
+        stays open, unless the node has been without a leader for too long."""
+        if credentials is None:
+            return True
+        try:
+            caller = caller_of(await self._authenticator.authenticate(credentials), credentials)
+            caller = apply_privacy_headers(caller, headers)
+            set_caller(caller)
+            caller = await self.authorize(caller, route, parameters)
+            if (
+                caller.asks
+                and route.resource == CHECKED_ON_LOOKUP
+                and route.path.startswith("/v1/executions/{id}")
+            ):
+                with masked_reads():
+                    await self._node.engine.get(
+                        await resolve_execution_id(self._node.call_leader, parameters["id"])
+                    )
+        except (Unauthenticated, Forbidden, NotFound):
+            return False
+        except ThaiyyalError:
+            return self._node.watch.leaderless_s() + LAG_S_MAX < CUT_OFF_S_MAX
+        return True

@@ -1,0 +1,48 @@
+"""The key under which a client repeats a request: in the header Idempotency-Key, or in the body."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Final
+
+import msgspec
+
+from node.api.responses.problems import invalid_value
+from node.api.server import Call
+from node.coordinator.idempotency import plain_key
+
+idempotency_key_chars_max: Final = 200
+
+_HEADER_KEY: Final = re.compile(r"(?!\"\"$)[!-~]+", re.ASCII)
+
+
+def idempotency_key_of(call: Call, in_body: str | None) -> str | None:
+    """Without quotes. Raises ApiError where header and body differ."""
+    key = key_as_sent(call, in_body)
+    return None if key is None else plain_key(key)
+
+
+def key_as_sent(call: Call, in_body: str | None) -> str | None:
+    """For starts, whose keys the leader reads (node/coordinator/leader/starts.py)."""
+    in_header = call.request.headers.get("Idempotency-Key")
+    if in_header is None:
+        return in_body
+    key = plain_key(in_header)
+    if not (_HEADER_KEY.fullmatch(in_header) or key != in_header) or len(key) > idempotency_key_chars_max:
+        raise invalid_value(
+            "Idempotency-Key",
+            f"must be 1 to {idempotency_key_chars_max} visible ASCII characters, or a string of them in quotes",
+        )
+    if in_body is not None and plain_key(in_body) != key:
+        raise invalid_value("idempotency_key", "differs from the header Idempotency-Key; send one of them")
+    return in_header
+
+
+def call_fingerprint(call: Call, fields: msgspec.Struct) -> str:
+    """The same for the same call under the same Idempotency-Key; "" without one."""
+    key = call.request.headers.get("Idempotency-Key")
+    if not key:
+        return ""
+    scope = ascii((plain_key(key), call.caller.tenant, call.caller.subject, call.route.name, call.parameters))
+    return hashlib.sha256(scope.encode() + msgspec.json.encode(fields)).hexdigest()[:32]

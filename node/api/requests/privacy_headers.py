@@ -1,0 +1,39 @@
+"""What a request says about marked values: why it wants to see them, or that masks will do."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import unquote
+
+from msgspec.structs import replace
+
+from node.api.openapi.schema import Json
+from node.caller import Caller
+from node.coordinator.state.audit.audit_records import TEXT_CHARS_MAX, clean
+
+REASON_HEADER: Final = "X-Thaiyyal-Reason"
+MASKS_HEADER: Final = "X-Thaiyyal-Masks"
+PRIVACY_HEADERS: Final[tuple[Json, ...]] = (
+    {
+        "name": REASON_HEADER,
+        "in": "header",
+        "required": False,
+        "schema": {"type": "string", "pattern": "^[ -~]*$"},
+        "description": f"Why marked values are looked at: up to {TEXT_CHARS_MAX} characters, as percent-encoded UTF-8.",
+    },
+    {
+        "name": MASKS_HEADER,
+        "in": "header",
+        "required": False,
+        "schema": {"enum": ["all"]},
+        "description": "Masks in the place of all marked values; nothing is recorded.",
+    },
+)
+"""For the OpenAPI document."""
+
+
+def apply_privacy_headers(caller: Caller, headers: Mapping[str, str]) -> Caller:
+    """Nothing is refused: a long reason is cut, and masks are the safe answer to any value."""
+    reason = clean(" ".join(unquote(headers.get(REASON_HEADER, "")).split()))
+    return replace(caller, reason=reason, wants_masks=MASKS_HEADER in headers)

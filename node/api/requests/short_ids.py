@@ -1,0 +1,83 @@
+"""`/v1/executions/{id}…` takes a part of an id as well: the console shows ends of ids, and people copy those.
+
+The search is that of `GET /v1/executions?text=`: within the caller's tenant, newest first, and bounded. Whole ids cost
+nothing here.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from node.api.shared.queries import ListExecutions
+from node.cluster.local_reads.request_context import (
+    RegionalRequest,
+    allows_local_reads,
+    current_regional_request,
+)
+from node.cluster.local_reads.router import unconfirmed_not_found
+from node.cluster.rpc.queries import LeaderCaller
+from node.errors import NotFound, Unavailable
+
+if TYPE_CHECKING:
+    from node.api.server import Call
+
+part_chars_min: Final = 6
+# So many random digits at the end name one execution among billions: the first one that has them is meant.
+unique_suffix_chars: Final = 10
+# Each looks through 20,000 ended executions; a shorter part may have others further down.
+pages_max: Final = 10
+listed_matches_max: Final = 5
+
+_PART: Final = re.compile(rf"[0-9a-f]{{{part_chars_min},25}}")
+
+
+async def execution_id_of(call: Call) -> str:
+    """The id in the path, of which a part will do. Raises NotFound."""
+    given = call.parameters["id"]
+    if not 0 < len(given) <= 100 or not given.isascii():
+        raise NotFound(f"no execution has the id {given[:100]!r}")
+    stale = "consistency=stale" in call.request.rel_url.raw_query_string
+    return await resolve_execution_id(call.call_leader, given, stale=stale)
+
+
+async def resolve_execution_id(call_leader: LeaderCaller, given: str, *, stale: bool = False) -> str:
+    """The id that is meant by a part; what can be none is returned as it is. Raises NotFound when none begins or ends
+    so, and when several do."""
+    if _PART.fullmatch(given) is None:
+        return given
+    try:
+        return await _find(call_leader, given, stale=stale)
+    except NotFound as missing:
+        if stale or not allows_local_reads():
+            raise
+        before = current_regional_request.set(
+            RegionalRequest()
+        )  # it may have been started in another region a moment ago
+        try:
+            return await _find(call_leader, given, stale=False)
+        except Unavailable as error:
+            raise unconfirmed_not_found(missing, error) from None
+        finally:
+            current_regional_request.reset(before)
+
+
+async def _find(call_leader: LeaderCaller, part: str, *, stale: bool) -> str:
+    found: list[str] = []
+    cursor: str | None = None
+    for _ in range(pages_max):
+        page = await call_leader(ListExecutions(text=part, limit=50, cursor=cursor), stale=stale)
+        found += [item.id for item in page.items if item.id.startswith(part) or item.id.endswith(part)]
+        if len(found) == 1 and found[0].endswith(part) and len(part) >= unique_suffix_chars:
+            return found[0]
+        cursor = page.cursor
+        if len(found) > 1 or cursor is None:
+            break
+    if len(found) == 1 and cursor is None:
+        return found[0]
+    if not found:
+        raise NotFound(f"no execution has an id that begins or ends with {part!r}")
+    listed = ", ".join(found[:listed_matches_max]) + (
+        " …" if len(found) > listed_matches_max or cursor is not None else ""
+    )
+    raise NotFound(f"{part!r} may mean several executions: {listed}; give more of the id")

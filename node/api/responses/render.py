@@ -1,0 +1,318 @@
+"""Views of the engine as JSON bytes.
+
+Results arrive as encoded values (workflow.codec). Small ones repeat (statuses, flags, counters), so their JSON is
+kept in a bounded cache; the rest of an object is spliced from finished pieces instead of being built as a dict.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from msgspec import Raw
+from msgspec import json as msgspec_json
+
+from node.api.responses.replies import Reply
+from node.coordinator.engine import (
+    TERMINAL,
+    Compatibility,
+    ExecutionEvent,
+    ExecutionSummary,
+    ExecutionView,
+    StepView,
+    WorkflowView,
+    usage_object,
+)
+from node.coordinator.operations import WriteView
+from node.coordinator.state.executions.region_latency import region_wait_in, with_region_wait
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.execution_duration import duration_s
+from node.language.codec import decode
+from node.language.messages import StepError, Usage
+from node.language.packages.pins import pins_in, versions_of
+from node.language.values import to_int_if_exact, to_json
+from node.values.json_references import with_json_references
+
+# Values of up to this size are worth keeping; bigger ones rarely repeat.
+_cached_value_bytes_max: Final = 64
+# Some megabytes at most; emptied when full, which costs less than bookkeeping of ages.
+_cached_values_max: Final = 8192
+
+_encode = msgspec_json.encode
+_small_value_cache: dict[bytes, bytes] = {}
+_second: tuple[int, str] = (-1, "")
+
+
+def value_json(encoded: bytes) -> bytes:
+    """An encoded value as JSON: integral floats in digits alone, non-finite ones as {"$float": "NaN"}."""
+    small = len(encoded) <= _cached_value_bytes_max
+    if small:
+        known = _small_value_cache.get(encoded)
+        if known is not None:
+            return known
+    text = _encode(to_json_data(decode(with_json_references(encoded))))
+    if small:
+        if len(_small_value_cache) >= _cached_values_max:
+            _small_value_cache.clear()
+        _small_value_cache[encoded] = text
+    return text
+
+
+def to_json_data(value: Any) -> Any:
+    """A value as data for a JSON encoder, objects with sorted keys as the original writes them."""
+    kind = type(value)
+    if kind is float:
+        if -1e15 < value < 1e15 and value == int(value):  # the usual ones, without a call
+            return int(value)
+        return to_int_if_exact(value) if value - value == 0.0 else to_json(value)
+    if kind is str or value is None or kind is bool or kind is int:
+        return value
+    if kind is dict:
+        return {key: to_json_data(value[key]) for key in sorted(value)}
+    if kind is list:
+        return [to_json_data(item) for item in value]
+    data = to_json(value)
+    return to_json_data(data) if type(data) in (dict, list, float) else data
+
+
+def time_text(timestamp: float) -> str:
+    """Unix seconds as RFC 3339 in UTC with milliseconds."""
+    global _second
+    milliseconds = math.floor(timestamp * 1000 + 0.5)
+    second, rest = divmod(milliseconds, 1000)
+    if _second[0] != second:
+        _second = (second, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second)).zfill(19))
+    return f"{_second[1]}.{rest:03d}Z"
+
+
+def time_or_null(timestamp: float | None) -> str | None:
+    """The same where there may be none."""
+    return None if timestamp is None else time_text(timestamp)
+
+
+def range_object(times: tuple[float, float] | None) -> dict[str, str] | None:
+    """When something is expected."""
+    return None if times is None else {"earliest": time_text(times[0]), "latest": time_text(times[1])}
+
+
+def _time_json(timestamp: float | None) -> bytes:
+    return b"null" if timestamp is None else b'"%b"' % time_text(timestamp).encode()
+
+
+def _duration_or_null(execution: ExecutionView | ExecutionSummary) -> float | None:
+    return None if execution.finished_at is None else duration_s(execution.created_at, execution.finished_at)
+
+
+def error_json(error: StepError | None) -> bytes:
+    """`{"code", "message", "node"}` or null; with the error's type, and the item of a loop, where known."""
+    return b"null" if error is None else _encode(error_object(error))
+
+
+def error_object(error: StepError) -> dict[str, Any]:
+    """The same as a dict."""
+    data: dict[str, Any] = {"code": error.code, "message": error.message, "node": error.node}
+    if error.type:
+        data["type"] = error.type
+    if error.path:
+        data |= {"path": list(error.path), "place": error.place}
+    if error.item:
+        data["item"] = error.item
+    return data
+
+
+def execution_json(view: ExecutionView) -> bytes:
+    """The execution object of the API."""
+    results = view.node_results
+    parts = [
+        b'{"id":"',
+        view.id.encode(),
+        b'","workflow_id":',
+        _encode(view.workflow_id),
+        b',"workflow_version":',
+        b"null" if view.workflow_version is None else b"%d" % view.workflow_version,
+        b',"status":"',
+        view.status.encode(),
+        b'","node_results":{',
+        b",".join([_encode(key) + b":" + value_json(value) for key, value in results.items()])
+        if results
+        else b"",
+        b'},"final_output":',
+        b"null" if view.final_output is None else value_json(view.final_output),
+        b',"error":',
+        error_json(view.error),
+        b',"created_at":',
+        _time_json(view.created_at),
+        b',"started_at":',
+        _time_json(view.started_at),
+        b',"finished_at":',
+        _time_json(view.finished_at),
+        b',"duration_s":',
+        _encode(_duration_or_null(view)),
+        b',"priority":%d,"tags":' % view.priority,
+        _encode(view.tags) if view.tags else b"{}",
+        b',"steps_total":%d,"steps_done":%d' % (view.steps_total, view.steps_done),
+    ]
+    if view.label:
+        parts.append(b',"workflow_label":"%b"' % view.label.encode())
+    if view.steps is not None:
+        parts += [b',"steps":', _encode([step_object(step) for step in view.steps])]
+    if view.usage is not None:
+        waited_us = region_wait_in(view.usage) if view.usage.meters else 0
+        has_only_region_wait = (
+            waited_us and view.steps is None and view.usage == with_region_wait(Usage(), waited_us)
+        )
+        if not has_only_region_wait:
+            parts += [b',"usage":', _encode(usage_object(view.usage))]
+        if waited_us:
+            parts += [b',"waited_for_regions_s":', _encode(waited_us / 1e6)]
+    if view.parent is not None:
+        parts.append(b',"parent":"%b"' % view.parent.encode())
+    if view.origin is not None:
+        parts.append(b',"origin":"%b"' % view.origin.encode())
+    if view.starter is not None:
+        parts += [b',"started_by":', _encode(starter_object(view.starter))]
+    if view.expected_end is not None:
+        parts += [b',"expected_end":', _encode(range_object(view.expected_end))]
+    if view.deduplicated:
+        parts.append(b',"deduplicated":true')
+    if view.signal is not None:
+        parts += [b',"signal":', _encode({"taken": view.signal.taken, "waits": view.signal.waits})]
+    parts.append(b"}\n")
+    return b"".join(parts)
+
+
+def starter_object(starter: TriggerOrigin) -> dict[str, Any]:
+    """What has started an execution that nobody asked for, and the time that it covers."""
+    kind = starter.table.removesuffix("s")
+    return {
+        "kind": kind,
+        "name": starter.name,
+        "time": time_text(starter.time),
+        "since": time_text(starter.since),
+    }
+
+
+def execution_reply(view: ExecutionView, *, is_new: bool = False) -> Reply:
+    """200 when it has ended, else 202."""
+    location = b"Location: /v1/executions/%b\r\n" % view.id.encode() if is_new else b""
+    return Reply(execution_json(view), status=200 if view.status in TERMINAL else 202, headers=location)
+
+
+def step_object(step: StepView) -> dict[str, Any]:
+    """One step's state."""
+    return {
+        "id": step.id,
+        "type": step.type,
+        "status": step.status,
+        "path": list(step.path),
+        "attempt": step.attempt,
+        "started_at": time_or_null(step.started_at),
+        "finished_at": time_or_null(step.finished_at),
+        "error": None if step.error is None else error_object(step.error),
+        "in_doubt": step.in_doubt,
+        "waits_for": step.waits_for,
+        "usage": None if step.usage is None else usage_object(step.usage),
+    }
+
+
+def write_object(write: WriteView) -> dict[str, Any]:
+    """A write that is in doubt, or that a retry would send."""
+    return {
+        "execution_id": write.execution_id,
+        "step": write.step,
+        "path": list(write.path),
+        "in_doubt": write.in_doubt,
+        "key": write.key or None,
+        "retry_key": write.retry_key or None,
+        "resolve": write.resolve or None,
+    }
+
+
+def summary_object(item: ExecutionSummary) -> dict[str, Any]:
+    """A line of a list."""
+    return {
+        "id": item.id,
+        "workflow_id": item.workflow_id,
+        "status": item.status,
+        "created_at": time_text(item.created_at),
+        "started_at": time_or_null(item.started_at),
+        "finished_at": time_or_null(item.finished_at),
+        "duration_s": _duration_or_null(item),
+        "tags": item.tags,
+        "error_message": item.error_message,
+        "steps_total": item.steps_total,
+        "steps_done": item.steps_done,
+    }
+
+
+def event_object(event: ExecutionEvent) -> dict[str, Any]:
+    """One line of an execution's history."""
+    data: dict[str, Any] = {"seq": event.seq, "time": time_text(event.time), "type": event.type}
+    if event.step is not None:
+        data["step"] = event.step
+    if event.path:
+        data["path"] = list(event.path)
+    if event.attempt is not None:
+        data["attempt"] = event.attempt
+    if event.detail:
+        data["detail"] = to_json_data(event.detail)
+    return data
+
+
+def workflow_object(view: WorkflowView, *, payload: bool = False) -> dict[str, Any]:
+    """A registered workflow; with its payload as it was sent when `payload` is set."""
+    data: dict[str, Any] = {
+        "id": view.id,
+        "version": view.version,
+        "name": view.name,
+        "description": view.description,
+        "hash": view.hash,
+        "created_at": time_text(view.created_at),
+        "steps_total": view.steps_total,
+        "signers": view.signers,
+    }
+    if (label_status := view.standing) is not None:
+        data |= {
+            "labels": label_status.labels,
+            "turned_back": label_status.is_rolled_back,
+            "live_version": label_status.live or None,
+            "newest_version": label_status.newest,
+            "releasing_version": label_status.releasing or None,
+            "applied_version": label_status.applied or None,
+        }
+    if view.compatibility is not None:
+        data["compatibility"] = compatibility_object(view.compatibility)
+    if view.warnings:
+        data["warnings"] = view.warnings
+    if pins := pins_in(view.payload or b""):
+        data["packages"] = versions_of(pins)
+    if payload and view.payload is not None:
+        data["workflow"] = Raw(view.payload)
+    return data
+
+
+def compatibility_object(found: Compatibility) -> dict[str, Any]:
+    """What another version asks of those who start a workflow."""
+    callers = [
+        {
+            "caller": each.caller,
+            "workflow_id": each.workflow_id or None,
+            "step": each.step,
+            "why": each.why,
+            "certain": each.is_certain,
+        }
+        for each in found.callers
+    ]
+    return {
+        "required": found.required,
+        "gone": found.gone,
+        "callers": callers,
+        "hidden_callers": found.hidden,
+    }
+
+
+def page_json(name: str, items: Sequence[Mapping[str, Any]], cursor: str | None) -> bytes:
+    """A page of a list."""
+    return _encode({name: items, "cursor": cursor}) + b"\n"

@@ -1,0 +1,193 @@
+"""CloudEvents 1.0 out of an HTTP request, in the three modes of its HTTP binding.
+
+Attributes are texts, also those that JSON can write as a number or a boolean: an event is the same in each mode, and
+systems on its way may change the mode. An optional attribute that is empty counts as none.
+"""
+
+from __future__ import annotations
+
+import re
+from binascii import a2b_base64
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import unquote
+
+from msgspec import Struct
+
+from node.api.senders.parsing import begins_as_json, parse_body, parse_body_leniently
+from node.language.datetimes import is_date_time
+from node.language.v2.expressions.operators import kind_name, scalar_text
+from node.language.v2.steps.http_response_bodies import media_type
+from node.language.values import Bytes, Value
+
+attribute_chars_max: Final = 2048
+"""Of one attribute: `source` and `id` are kept to know an event again."""
+attributes_max: Final = 64
+
+_REQUIRED: Final = {
+    "specversion": "the text 1.0",
+    "id": "what tells this event from others of its source, so that it counts once",
+    "source": "where it has happened, as in /shop",
+    "type": "what has happened, as in shop.order.paid",
+}
+_OPTIONAL: Final = ("subject", "time", "dataschema", "datacontenttype")
+_NAME: Final = re.compile("[a-z0-9]+")
+_CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
+
+
+class EventInvalid(ValueError):
+    """`path` is the place in the request: a header, `ce-id`, or one in the body, `id` or `[3].id`."""
+
+    def __init__(self, path: str, message: str) -> None:
+        super().__init__(f"{path}: {message}" if path else message)
+        self.path = path
+        self.message = message
+
+
+class CloudEvent(Struct, frozen=True, kw_only=True):
+    """Two with the same `source` and `id` are one event that was sent twice."""
+
+    id: str
+    source: str
+    type: str
+    subject: str | None = None
+    time: str | None = None  # RFC 3339, as it was sent
+    dataschema: str | None = None
+    datacontenttype: str | None = None
+    extensions: dict[str, str] = {}
+    data: Value = None  # the value of JSON, a text, or Bytes
+
+    def as_value(self) -> dict[str, Value]:
+        """What a workflow sees as `schedule.event`."""
+        return {
+            "id": self.id,
+            "source": self.source,
+            "type": self.type,
+            "subject": self.subject,
+            "time": self.time,
+            "data": self.data,
+            **self.extensions,
+        }
+
+
+def read_events(headers: Mapping[str, str], body: bytes, *, batch_max: int = 100) -> list[CloudEvent]:
+    """The events of a request: one, or those of a batch, which may be empty. `headers`: see `header_map`.
+
+    Raises EventInvalid; then none of them is to count."""
+    content_type = headers.get("content-type", "")
+    kind = media_type(content_type)
+    if not kind.startswith("application/cloudevents") and any(name.startswith("ce-") for name in headers):
+        return [_read_binary_mode(headers, body, content_type)]
+    if kind.startswith("application/cloudevents") and "+" in kind and not kind.endswith("+json"):
+        raise EventInvalid("content-type", f"{kind[:100]} is not read; send application/cloudevents+json")
+    try:
+        sent = parse_body(body, f"application/json;{content_type.partition(';')[2]}")
+    except ValueError as error:
+        raise EventInvalid("", f"the body is not JSON: {error}") from None
+    if not isinstance(sent, list):
+        return [_read_structured_mode(sent, "")]
+    if len(sent) > batch_max:
+        raise EventInvalid("", f"{len(sent)} events at once, and it may be {batch_max} (limit: batch_max)")
+    return [_read_structured_mode(event, f"[{index}].") for index, event in enumerate(sent)]
+
+
+def _read_binary_mode(headers: Mapping[str, str], body: bytes, content_type: str) -> CloudEvent:
+    """Binary mode: attributes are headers, and the body is the data."""
+    attributes: dict[str, Value] = {}
+    for name, value in headers.items():
+        if name.startswith("ce-"):
+            attributes[name[3:]] = _header_text(name, value)
+    if "datacontenttype" in attributes:
+        raise EventInvalid(
+            "ce-datacontenttype", "is no header of events: content-type is the type of the data"
+        )
+    attributes["datacontenttype"] = content_type
+    return _build_event(attributes, _parse_data(body, content_type, "the body"), "ce-")
+
+
+def _header_text(name: str, value: str) -> str:
+    """Without its quotes and percent codes."""
+    value = _QUOTED.sub(lambda found: _BACKSLASHED.sub(r"\1", found[1]), value)
+    try:
+        return unquote(value, errors="strict")
+    except UnicodeDecodeError:
+        raise EventInvalid(name, "has percent codes that are no UTF-8") from None
+
+
+_QUOTED: Final = re.compile(r'"((?:[^"\\]|\\.)*)"?')
+"""To the end where nothing closes it: else each further quote would be tried up to there."""
+_BACKSLASHED: Final = re.compile(r"\\(.)")
+
+
+def _read_structured_mode(sent: Value, prefix: str) -> CloudEvent:
+    """Structured mode, or an event of a batch."""
+    if not isinstance(sent, dict):
+        raise EventInvalid(prefix.rstrip("."), f"an event is an object, and this is {kind_name(sent)}")
+    attributes = dict(sent)
+    data, encoded = attributes.pop("data", None), attributes.pop("data_base64", None)
+    if encoded is None:
+        return _build_event(attributes, data, prefix)
+    if data is not None:
+        raise EventInvalid(f"{prefix}data_base64", "stands beside `data`; an event has one of them")
+    try:
+        content = a2b_base64(encoded, strict_mode=True)
+    except (ValueError, TypeError):
+        raise EventInvalid(f"{prefix}data_base64", "is no Base64") from None
+    kind = attributes.get("datacontenttype")
+    if not kind or not isinstance(kind, str):
+        return _build_event(attributes, Bytes(content), prefix)
+    return _build_event(attributes, _parse_data(content, kind, f"{prefix}data_base64"), prefix)
+
+
+def _parse_data(content: bytes, content_type: str, location: str) -> Value:
+    """What is said to be JSON and does not begin as that is a text or a file without a type: the JavaScript SDK sends
+    those so."""
+    try:
+        return parse_body(content, content_type or "application/json")
+    except ValueError as error:
+        if content_type and begins_as_json(content):
+            raise EventInvalid("", f"{location} is not JSON, as its type says: {error}") from None
+        return parse_body_leniently(content, content_type or "application/json")
+
+
+def _build_event(attributes: dict[str, Value], data: Value, prefix: str) -> CloudEvent:
+    """`place` stands before the names of attributes in errors."""
+    if len(attributes) > attributes_max:
+        raise EventInvalid("", f"an event may have up to {attributes_max} attributes (limit: attributes_max)")
+    texts = {
+        name: text for name, value in attributes.items() if (text := _attribute_text(name, value, prefix))
+    }
+    for name, description in _REQUIRED.items():
+        if name not in texts:
+            where = "a header" if prefix == "ce-" else "a field of the event"
+            raise EventInvalid(f"{prefix}{name}", f"is missing; send, as {where}, {description}")
+    if texts["specversion"] != "1.0":
+        raise EventInvalid(f"{prefix}specversion", f"must be 1.0, not {texts['specversion'][:20]}")
+    if "time" in texts and not is_date_time(texts["time"]):
+        raise EventInvalid(f"{prefix}time", "must be a time with its zone, as in 2027-03-04T05:06:07Z")
+    del texts["specversion"]
+    known = {name: texts.pop(name) for name in (*_REQUIRED, *_OPTIONAL) if name in texts}
+    return CloudEvent(**known, extensions=texts, data=data)
+
+
+def _attribute_text(name: str, value: Value, prefix: str) -> str:
+    """The text of an attribute; "" for one that is not set. Raises EventInvalid."""
+    path = f"{prefix}{name[:100]}"
+    if not _NAME.fullmatch(name) or name == "data":
+        raise EventInvalid(path, "is no attribute's name, which has small letters and digits, as orderid")
+    if value is None:
+        return ""
+    is_core = name in _REQUIRED or name in _OPTIONAL
+    is_whole = type(value) is int or (type(value) is float and value.is_integer())
+    if not (type(value) is str or (not is_core and (is_whole or type(value) is bool))):
+        allowed = "a text" if is_core else "a text, a whole number or a boolean"
+        hint = "" if is_core else "; other values belong into `data`"
+        raise EventInvalid(path, f"must be {allowed}, not {kind_name(value)}{hint}")
+    text = scalar_text(value) or ""
+    if len(text) > attribute_chars_max:
+        raise EventInvalid(
+            path, f"has more than {attribute_chars_max} characters (limit: attribute_chars_max)"
+        )
+    if _CONTROL.search(text):
+        raise EventInvalid(path, "has a control character")
+    return text

@@ -1,0 +1,88 @@
+"""How a route of any feature asks the tables of analytics (node/inquiry.py), and says how fresh the answer is."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import asdict
+
+from node.analytics_query import (
+    GAP_REASONS,
+    AnalyticsQuery,
+    AnalyticsResult,
+    Freshness,
+    TenantScope,
+    WithheldValue,
+)
+from node.api.openapi.schema import TEXT, TIME, Json, ref
+from node.api.responses.render import time_text
+from node.api.server import Call
+from node.cluster.background import BackgroundService
+from node.errors import Forbidden
+
+A = TypeVar("A")
+
+ANALYTICS_PROBLEMS: Final = (400, 413, 429, 503, 507)
+"""Of whatever asks the tables."""
+FRESHNESS_PROPERTIES: Final[dict[str, Json]] = {
+    "complete_until": {
+        **TIME,
+        "description": "All that ended up to then is in the answer, but for the gaps.",
+    },
+    "gaps": {"type": "array", "items": ref("AnalyticsGap")},
+    "node": {**TEXT, "description": "The voter that has answered."},
+}
+"""Properties of every answer."""
+
+
+class AnalyticsQueryService(BackgroundService):
+    """The part of a node that has inquiries answered."""
+
+    async def run_query(self, query: AnalyticsQuery[A], scope: TenantScope) -> AnalyticsResult[A]:
+        """For the present caller. Raises what the inquiry does, Forbidden, Overloaded, TooLarge and Unavailable."""
+        raise NotImplementedError
+
+
+def tenant_scope_of(call: Call, *, all_tenants: bool = False) -> TenantScope:
+    """Raises Forbidden."""
+    if all_tenants and not call.caller.everywhere:
+        text = f"{call.caller.subject} has a role in tenant {call.caller.tenant} alone"
+        raise Forbidden(f"{text}; the rows of all tenants need one that holds for all")
+    return TenantScope(None if all_tenants else call.caller.tenant)
+
+
+async def query_analytics(
+    call: Call, query: AnalyticsQuery[A], *, all_tenants: bool = False
+) -> AnalyticsResult[A]:
+    """Of the caller's tenant, or of all. Raises what `HasTables.ask` does."""
+    return await call.node.service(AnalyticsQueryService).run_query(
+        query, tenant_scope_of(call, all_tenants=all_tenants)
+    )
+
+
+def freshness_object(freshness: Freshness) -> dict[str, Any]:
+    """See FRESH."""
+    gaps = [
+        {
+            "since": time_text(g.since),
+            "until": time_text(g.until),
+            "why": g.why,
+            "text": GAP_REASONS.get(g.why, g.why),
+        }
+        for g in freshness.gaps
+    ]
+    return {"complete_until": time_text(freshness.complete_until), "gaps": gaps, "node": freshness.node}
+
+
+def withheld_objects(withheld: Sequence[WithheldValue]) -> list[dict[str, Any]]:
+    """Return the field `withheld` of a response that can contain facts or input hashes."""
+    return [{**asdict(each), "text": _withheld_text(each)} for each in withheld]
+
+
+def _withheld_text(withheld: WithheldValue) -> str:
+    executions = f"{withheld.executions:,} execution{'' if withheld.executions == 1 else 's'}"
+    return (
+        f"{withheld.name} is NULL for {executions} of {withheld.workflow or 'unnamed workflows'}, "
+        "because it may reveal encrypted data"
+    )

@@ -1,0 +1,69 @@
+"""`notify` of a goal or a budget: a tenant's workflow is started once for something that the cluster has found.
+
+What was found stands in the state with an id, until its start is recorded there. Whoever finds it so starts the
+workflow, all under one idempotency key and with the same inputs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from node.api.ids import new_execution_id
+from node.caller import Caller
+from node.coordinator.engine import StartRequest
+from node.errors import NotFound, NotLeader, OutcomeUnknown, RequestInvalid, ThaiyyalError
+from node.language import codec
+from thaiyyal.api.workflows.names import split_name
+
+if TYPE_CHECKING:
+    from node.cluster.background import ExecutionStarter
+    from node.coordinator.coordinator import Coordinator
+
+PROBLEM_CHARS_MAX: Final = 500
+
+
+def notification_request(notify: str, inputs: Mapping[str, Any], id: str, by: Caller) -> StartRequest:
+    """Whoever sends it, and however often, it makes one execution, in the tenant of `by`."""
+    workflow_id, pin = split_name(notify)
+    return StartRequest(
+        execution_id=new_execution_id(),
+        workflow_id=workflow_id,
+        version=pin,
+        inputs=codec.encode(inputs),
+        idempotency_key=f"{id}/{notify}",
+        tenant=by.tenant,
+        by=by,
+    )
+
+
+async def start_notification(start: ExecutionStarter, request: StartRequest, owner: str) -> tuple[str, str]:
+    """Start the workflow on behalf of `owner`. Return (the execution's id, ""), or ("", why it was not started).
+
+    Raises an error if the outcome is unknown, in which case the caller must send the request again.
+    """
+    [started] = await start([replace(request, owner=owner)])
+    if isinstance(started, OutcomeUnknown | NotLeader):
+        raise started
+    if isinstance(started, ThaiyyalError):
+        return "", started.message[:PROBLEM_CHARS_MAX]
+    return started.id, ""
+
+
+async def check_notify_workflow(
+    leader: Coordinator, tenant: str, notify: str, sample_inputs: Mapping[str, Any], *, sender: str
+) -> None:
+    """Raises NotFound, and RequestInvalid for a workflow that would not start with such inputs."""
+    workflow_id, pin = split_name(notify)
+    try:
+        await leader.check_inputs(tenant, workflow_id, pin, codec.encode(sample_inputs))
+    except NotFound as error:
+        raise NotFound(f"{error.message} (notify names a workflow of tenant {tenant})") from error
+    except RequestInvalid as error:
+        text = (
+            f"notify: {workflow_id} would not start: {error.message}. "
+            f"{sender} gives {', '.join(sorted(sample_inputs))}"
+        )
+        raise RequestInvalid(f"{text}; its other inputs need defaults") from error

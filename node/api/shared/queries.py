@@ -1,0 +1,205 @@
+"""What several features ask the leader: executions by what they are, registered workflows, signals, questions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from node.authorization.permissions import Permission
+from node.caller import current_caller
+from node.cluster.rpc.queries import Mutation, OnceKey, Query
+from node.coordinator.engine import (
+    ExecutionEvent,
+    ExecutionPage,
+    ExecutionView,
+    RegistrationOptions,
+    WorkflowView,
+)
+from node.coordinator.leader.operations.approvals import ApprovalRequestView, read_approval_request
+from node.coordinator.leader.operations.signals import StepLocation
+from node.errors import Conflict, NotFound, OutcomeUnknown
+from node.values.fields import BigValue, Plain
+from thaiyyal.api.workflows.names import VersionPin
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class ListExecutions(Query[ExecutionPage], frozen=True, kw_only=True):
+    """Newest first. `text`: a part of the id, workflow, tags or error, in any case; `since` and `until`: when it was
+    accepted. A page may have fewer items than `limit`, or none, and a cursor."""
+
+    method = "engine.list"
+    asked_by = "any node"
+    is_near = True
+    status: str | None = None
+    workflow: str | None = None
+    tag: tuple[str, str] | None = None
+    limit: int = 50
+    cursor: str | None = None
+    text: str | None = None
+    since: float | None = None
+    until: float | None = None
+
+    async def execute(self, leader: Coordinator) -> ExecutionPage:
+        return await leader.list(
+            status=self.status,
+            workflow=self.workflow,
+            tag=self.tag,
+            text=self.text,
+            since=self.since,
+            until=self.until,
+            limit=self.limit,
+            cursor=self.cursor,
+        )
+
+
+class ListPermissions(Query[list[Permission]], frozen=True):
+    """What whoever asks may do to something in its tenant, by rules and grants."""
+
+    method = "engine.permitted"
+    asked_by = "any node"
+    is_near = True
+
+    async def execute(self, leader: Coordinator) -> list[Permission]:
+        caller = current_caller()
+        return leader.authorizer.permitted(caller) if caller is not None else []
+
+
+class GetWorkflow(Query[WorkflowView], frozen=True):
+    """Raises NotFound."""
+
+    method = "engine.workflow"
+    asked_by = "any node"
+    is_near = True
+    workflow_id: str
+    version: VersionPin = None  # a label from feature level 10 on
+
+    async def execute(self, leader: Coordinator) -> WorkflowView:
+        return leader.get_workflow(self.workflow_id, self.version)
+
+
+class ListWorkflows(Query[tuple[list[WorkflowView], str | None]], frozen=True):
+    """The current version of each, by id, and where to go on."""
+
+    method = "engine.workflows"
+    asked_by = "any node"
+    is_near = True
+    limit: int = 100
+    cursor: str | None = None
+
+    async def execute(self, leader: Coordinator) -> tuple[list[WorkflowView], str | None]:
+        return leader.list_workflows(limit=self.limit, cursor=self.cursor)
+
+
+class RegisterWorkflowMutation(Mutation[WorkflowView], frozen=True, tag=3):
+    """The same meaning gives the same version. `if_version`, `if_hash`: see the command; raises Conflict."""
+
+    asked_by = "any node"
+    workflow_id: str
+    payload: Plain
+    name: str = ""
+    description: str = ""
+    if_version: int | None = None
+    if_hash: str | None = None
+    options: RegistrationOptions | None = msgspec.field(default=None, name="wishes")
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
+        return await leader.register_workflow(
+            workflow_id=self.workflow_id,
+            payload=self.payload,
+            name=self.name,
+            description=self.description,
+            if_version=self.if_version,
+            if_hash=self.if_hash,
+            options=self.options,
+            key=self.key,
+        )
+
+
+class DeleteWorkflowMutation(Mutation[None], frozen=True, tag=4):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    workflow_id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        try:
+            await leader.delete_workflow(self.workflow_id)
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+class GetApproval(Query[ApprovalRequestView], frozen=True):
+    """What an approval asks, or has asked. Raises NotFound, also while it has not begun to wait."""
+
+    method = "engine.question"
+    asked_by = "any node"
+    execution_id: str
+    step: str
+    path: tuple[int, ...] = ()
+
+    async def execute(self, leader: Coordinator) -> ApprovalRequestView:
+        return await read_approval_request(leader, self.execution_id, self.step, self.path)
+
+
+class SendSignal(Mutation[ExecutionView], frozen=True, tag=2):
+    """Hand a value to the step that waits for `name`, now or later. See Signalling.send."""
+
+    asked_by = "any node"
+    execution_id: str
+    name: str
+    payload: BigValue
+    key: OnceKey = ""
+
+    @property
+    def at(self) -> StepLocation | None:
+        """None: for whichever step waits for it."""
+        return None
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
+        at, require_path = self.at, isinstance(self, SendSignalToStep)
+        try:
+            return await leader.signal(
+                self.execution_id, self.name, self.payload, key=self.key, at=at, require_path=require_path
+            )
+        except Conflict as error:
+            if not in_doubt or leader.cluster_level() >= 2:  # then its history has the key
+                raise
+            raise OutcomeUnknown(
+                f"{error.message}; it may have taken this signal before: its history tells"
+            ) from None
+
+
+class SendSignalToStep(SendSignal, frozen=True, tag=8):
+    """For one step and loop path alone, which has to wait for it now. It has a tag of its own: a leader of an earlier
+    release would pass over these fields, and hand it to another item.
+
+    From feature level 20 on, `step` may be empty. Any step may then receive the signal, but an approval in a loop
+    does so only while its first round is the only one waiting.
+    """
+
+    step: str = ""
+    path: tuple[int, ...] = ()
+
+    @property
+    def at(self) -> StepLocation | None:
+        """The step and loop path that receive the signal, if it names them."""
+        return (self.step, self.path) if self.step else None
+
+
+class GetHistory(Query[list[ExecutionEvent]], frozen=True):
+    """Lists an execution's events with `seq > after`. Raises NotFound."""
+
+    method = "engine.history"
+    asked_by = "any node"
+    is_near = True
+    execution_id: str
+    after: int = 0
+    limit: int = 1000
+
+    async def execute(self, leader: Coordinator) -> list[ExecutionEvent]:
+        return await leader.history(self.execution_id, after=self.after, limit=self.limit)

@@ -1,0 +1,86 @@
+"""One spelling for each host and port. Rules compare texts, so a `forbid` holds only if all who ask use it. Pure.
+
+API.Bank.example.:443 -> api.bank.example:443      0x0a.1:5432, [::ffff:10.0.0.1]:5432 -> 10.0.0.1:5432
+bücher.example:443    -> xn--bcher-kva.example:443      [2001:DB8:0::1]:443            -> [2001:db8::1]:443
+"""
+
+from __future__ import annotations
+
+import re
+from ipaddress import IPv6Address
+from typing import Final
+
+from node.language.steps.url_rules import parse_address
+
+host_chars_max: Final = 253
+"""Of a name, as DNS has it; a label has 63."""
+
+_LABEL: Final = re.compile(r"[a-z0-9_-]{1,63}")
+_NUMBER: Final = re.compile(r"[0-9]+|0x[0-9a-f]*")
+_PORT: Final = re.compile(r"[0-9]{1,10}")
+
+
+class HostInvalid(ValueError):
+    """This names no host, or no port of one."""
+
+
+def normalize_endpoint(text: str) -> str:
+    """`host:port` as rules have it. Raises HostInvalid."""
+    return format_endpoint(*split_endpoint(text))
+
+
+def format_endpoint(host: str, port: int) -> str:
+    """The same of its two parts; an IPv6 address may come with brackets or without. Raises HostInvalid."""
+    if not 1 <= port <= 65535:
+        raise HostInvalid(f"there is no port {port}: ports are 1 to 65535")
+    name = normalize_host(host)
+    return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
+
+
+def split_endpoint(text: str) -> tuple[str, int]:
+    """(host as it is written, without brackets; port). Raises HostInvalid."""
+    host, colon, port = text.rpartition(":")
+    if not colon or not _PORT.fullmatch(port):
+        raise HostInvalid("it does not end with a port, as in api.bank.example:443")
+    if host.startswith("[") and host.endswith("]"):
+        return host[1:-1], int(port)
+    if ":" in host:
+        raise HostInvalid("an IPv6 address stands in brackets before its port, as in [2001:db8::1]:443")
+    return host, int(port)
+
+
+def normalize_host(host: str) -> str:
+    """A name in lower case and ASCII without a last dot, or an address in its shortest form. Raises HostInvalid."""
+    if len(host) > 4 * host_chars_max:
+        raise HostInvalid(f"a name has {host_chars_max} characters at most")
+    if host.startswith("[") and host.endswith("]"):
+        host = host[1:-1]
+    name = (host if host.isascii() else _to_ascii(host)).lower().rstrip(".")
+    address = parse_address(name) if ":" in name or "%" not in name else None
+    if isinstance(address, IPv6Address):
+        return str(address.ipv4_mapped or address)
+    if address is not None:
+        return str(address)
+    if len(name) > host_chars_max:
+        raise HostInvalid(f"a name has {host_chars_max} characters at most")
+    labels = name.split(".")
+    if _NUMBER.fullmatch(labels[-1]):
+        raise HostInvalid("it ends with a number, and is no IPv4 address")
+    if not all(map(_LABEL.fullmatch, labels)):
+        raise HostInvalid("a name has dots between parts of 1 to 63 letters, digits, - and _")
+    return name
+
+
+def is_ip_address(host: str) -> bool:
+    """Of what `normal_host` gives, with brackets or without."""
+    return ":" in host or host.rpartition(".")[2].isdecimal()
+
+
+def _to_ascii(host: str) -> str:
+    """As the requests of `http` steps write it."""
+    from yarl import URL
+
+    try:
+        return URL.build(scheme="https", host=host).raw_host or ""
+    except ValueError:
+        raise HostInvalid("it has characters that no name of a host may have") from None

@@ -1,0 +1,127 @@
+"""What each role may do. One table: every route names one of these permissions, and docs/features/access.md has it.
+
+Roles form a ladder: each may do what those before it may. A role is given for one tenant, or for all of them
+(`Caller.everywhere`); what belongs to no tenant (nodes, queues, backups) needs a role that holds for all.
+What is not in the table is not permitted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from node.caller import Caller
+
+ROLES: Final = ("guest", "viewer", "operator", "author", "admin")
+"""A guest gets in, and may do what rules permit (rules.py)."""
+POLICY_ONLY: Final = "a rule"
+"""In the place of the role for what no role may do."""
+_RANKS: Final = {role: place for place, role in enumerate((*ROLES, POLICY_ONLY))}
+
+
+class Permission(StrEnum):
+    """A route has exactly one. The values are what `GET /v1/whoami` lists, and stable."""
+
+    OPEN = "open"
+    LOOK = "look"
+    READ = "executions:read"
+    START = "executions:start"
+    OPERATE = "executions:operate"
+    WORKFLOWS = "workflows:read"
+    WRITE = "workflows:write"
+    ACCESS = "access:manage"
+    AUDIT = "audit:read"
+    DATA_READ = "data:read"
+    DATA_HELD = "data:held"
+    DATA = "data:manage"
+    DATA_ERASE = "data:erase"
+    CLUSTER = "cluster:read"
+    CLUSTER_OPERATE = "cluster:operate"
+    CLUSTER_ADMIN = "cluster:admin"
+
+
+class PermissionRequirement(NamedTuple):
+    """`role` None: nobody needs to log in. `everywhere`: only a role that holds for all tenants counts."""
+
+    role: str | None
+    meaning: str
+    everywhere: bool = False
+
+
+PERMISSION_REQUIREMENTS: Final[dict[Permission, PermissionRequirement]] = {
+    Permission.OPEN: PermissionRequirement(
+        None,
+        "health checks, the cluster's CA certificate, keys of steps' names, the console's own files; hooks and links",
+    ),
+    Permission.LOOK: PermissionRequirement(
+        "guest", "who one is, step types, the schema, the OpenAPI document"
+    ),
+    Permission.READ: PermissionRequirement(
+        "viewer", "executions with their values, histories, dead letters, breakers, payloads"
+    ),
+    Permission.WORKFLOWS: PermissionRequirement(
+        "viewer", "registered workflows, connections, the names of HTTP clients and secrets; check a workflow"
+    ),
+    Permission.START: PermissionRequirement("operator", "start registered workflows, upload payloads"),
+    Permission.OPERATE: PermissionRequirement(
+        "operator",
+        "signal, cancel, pause, retry, skip, fork, terminate; dead letters; breakpoints; force breakers",
+    ),
+    Permission.WRITE: PermissionRequirement(
+        "author",
+        "register and delete workflows, connections, HTTP clients and secrets; start a workflow sent along",
+    ),
+    Permission.ACCESS: PermissionRequirement("admin", "make, list and revoke the tenant's API tokens"),
+    Permission.AUDIT: PermissionRequirement("admin", "read the audit log"),
+    Permission.DATA_READ: PermissionRequirement(
+        "admin", "see the values of a class of data, where others see a mask"
+    ),
+    Permission.DATA_HELD: PermissionRequirement(POLICY_ONLY, "see data that would be erased but for a hold"),
+    Permission.DATA: PermissionRequirement(
+        "admin", "find and export a person's data, see who has read it; classes, marks and holds"
+    ),
+    Permission.DATA_ERASE: PermissionRequirement("admin", "erase a person's data"),
+    Permission.CLUSTER: PermissionRequirement("viewer", "nodes, queues, figures, metrics", everywhere=True),
+    Permission.CLUSTER_OPERATE: PermissionRequirement(
+        "operator", "pause queues; drain and pause nodes; move leadership", everywhere=True
+    ),
+    Permission.CLUSTER_ADMIN: PermissionRequirement(
+        "admin", "let nodes in, remove them, back up, set tenants' quotas, encryption keys", everywhere=True
+    ),
+}
+
+
+def permits(caller: Caller | None, permission: Permission) -> bool:
+    """May this caller do that within its tenant? None is a request that nobody has authenticated."""
+    requirement = PERMISSION_REQUIREMENTS[permission]
+    if requirement.role is None:
+        return True
+    if caller is None or caller.role not in ROLES or (requirement.everywhere and not caller.everywhere):
+        return False
+    return _RANKS[caller.role] >= _RANKS[requirement.role]
+
+
+def role_rank(role: str | None) -> int:
+    """Its place on the ladder; below all for what is no role."""
+    return ROLES.index(role) if role in ROLES else -1
+
+
+def role_in(roles: Mapping[str, str], tenant: str) -> tuple[str, bool]:
+    """(role, does it hold everywhere?) of somebody who has these by tenant, `*` for all. Without one it is ""."""
+    everywhere, here = roles.get("*", ""), roles.get(tenant, "")
+    return (here, False) if role_rank(here) > role_rank(everywhere) else (everywhere, bool(everywhere))
+
+
+def describe_missing_permission(caller: Caller, permission: Permission) -> str:
+    """Why `permits` said no, for the caller."""
+    requirement = PERMISSION_REQUIREMENTS[permission]
+    has = f"{caller.subject} has the role {caller.role or 'of nobody'} in tenant {caller.tenant}"
+    if requirement.everywhere and not caller.everywhere:
+        return f"{has}; this concerns the whole cluster ({permission}) and needs {requirement.role} for all tenants"
+    return f"{has}; this ({permission}) needs {requirement.role}"
+
+
+def list_permissions(caller: Caller) -> list[Permission]:
+    """Everything that this caller may do."""
+    return [permission for permission in Permission if permits(caller, permission)]

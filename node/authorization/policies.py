@@ -1,0 +1,458 @@
+"""Rules in Cedar: read, checked against what there is to decide about, and asked.
+
+    @id("support") permit (principal in Group::"support",
+      action in [Action::"executions:read", Action::"executions:operate"], resource == Workflow::"refund");
+    @id("payouts") @agree("1 of finance") @urgent("30m")
+    forbid (principal, action == Action::"workflows:write", resource == Workflow::"payout");
+
+What the roles permit is written in the same way (`BUILT_IN`) and stands before them. A `forbid` beats every `permit`.
+If all those that match say `@agree`, the call waits until so many have agreed.
+
+Cedar passes over a rule that fails while it is evaluated, and so would let everybody in where a `forbid` fails. So
+rules are checked when they are written, and whatever fails all the same refuses the call.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import unicodedata
+from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from node.authorization.cedar import BYTE_ORDER_MARK, parse_cedar, policies_by_name, validation_errors
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission
+from node.authorization.signers import references_signers
+from node.authorization.step_schema import STEP_SCHEMA, actions_of, is_step_policy
+from node.authorization.step_validation import caller_policy_errors, step_limit_errors, step_policy_errors
+
+rules_max: Final = 300
+"""Of one tenant, and of all tenants together: a decision over 1,000 takes most of a millisecond."""
+rules_bytes_max: Final = 64 * 1024
+rule_parts_max: Final = 200
+"""Operators and brackets of one rule. Cedar reads each of them one level deeper, and a stack that overflows there ends
+the process."""
+_DEPTH_MAX: Final = 120
+"""Of a rule as JSON, of which Cedar reads 128 levels: two for each `&&` or `||` in a row."""
+_VALIDATION_BATCH: Final = 20
+"""Rules. Cedar reads the schema anew each time, and no other thread runs meanwhile: some 6 ms."""
+approvers_max: Final = 20
+"""People whose agreement one rule may ask for."""
+_AGREE: Final = re.compile(r"([1-9][0-9]?) of (\S(?:.{0,198}\S)?)")
+_URGENT: Final = re.compile(r"([1-9][0-9]{0,3})(s|m|h)")
+_SECONDS: Final = {"s": 1.0, "m": 60.0, "h": 3600.0}
+urgent_s_max: Final = 8 * 3600.0
+GRANTS_RULE: Final = "grants"
+"""The agreement that is built in: an admin's, for who asks for a role."""
+_ID: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9 ._-]{0,79}")
+
+_WORKFLOW, _SECRET, _QUEUE, _TENANT, _CLUSTER = "Workflow", "Secret", "Queue", "Tenant", "Cluster"
+_CLASS, _CONNECTION = "Class", "Connection"
+RESOURCE_TYPES: Final[Mapping[Permission, tuple[str, ...]]] = {
+    Permission.LOOK: (_TENANT,),
+    Permission.READ: (_WORKFLOW, _TENANT),
+    Permission.WORKFLOWS: (_WORKFLOW, _TENANT),
+    Permission.START: (_WORKFLOW, _TENANT),
+    Permission.OPERATE: (_WORKFLOW, _TENANT),
+    Permission.WRITE: (_WORKFLOW, _SECRET, _CONNECTION, _TENANT),
+    Permission.ACCESS: (_TENANT,),
+    Permission.AUDIT: (_TENANT,),
+    Permission.DATA_READ: (_CLASS,),
+    Permission.DATA_HELD: (_TENANT,),
+    Permission.DATA: (_TENANT,),
+    Permission.DATA_ERASE: (_TENANT,),
+    Permission.CLUSTER: (_QUEUE, _CLUSTER),
+    Permission.CLUSTER_OPERATE: (_QUEUE, _CLUSTER),
+    Permission.CLUSTER_ADMIN: (_CLUSTER,),
+}
+"""What each permission may be asked for. What has no rules of its own is its tenant's, or the cluster's."""
+
+
+def _schema() -> str:
+    lines = [
+        "entity Role in [Role];",
+        "entity Group;",
+        "entity User in [Role, Group] { name: String, login: String, everywhere: Bool };",
+        "entity Token in [Role] { name: String, login: String, everywhere: Bool };",
+        f"entity {_TENANT};",
+        f"entity {_WORKFLOW}, {_SECRET}, {_CONNECTION}, {_CLASS} in [{_TENANT}];",
+        f"entity {_CLUSTER};",
+        f"entity {_QUEUE} in [{_CLUSTER}];",
+        "type Call = { address: ipaddr, login_age: Long, signers: Set<String>,",
+        "intervention: Bool, parent: String };",
+    ]
+    for permission, resource_types in RESOURCE_TYPES.items():
+        applies = f"principal: [User, Token], resource: [{', '.join(resource_types)}], context: Call"
+        lines.append(f'action "{permission}" appliesTo {{ {applies} }};')
+    return "\n".join(lines)
+
+
+SCHEMA: Final = _schema()
+"""What rules may speak of: callers, addresses and names, never values."""
+
+
+def _built_in() -> str:
+    """The table of roles (permissions.py), as rules."""
+    rules = []
+    for role in ROLES:
+        for everywhere in (False, True):
+            named = [
+                f'Action::"{permission}"'
+                for permission, rule in PERMISSION_REQUIREMENTS.items()
+                if (rule.role, rule.everywhere) == (role, everywhere)
+            ]
+            if not named:
+                continue
+            id, when = (
+                (f"role {role} for all", " when { principal.everywhere }")
+                if everywhere
+                else (f"role {role}", "")
+            )
+            rules.append(
+                f'@id("{id}")\npermit (principal in Role::"{role}", action in [{", ".join(named)}], resource){when};'
+            )
+    return "\n".join(rules) + "\n"
+
+
+BUILT_IN: Final = _built_in()
+
+
+class PolicyApprovalRequirement(NamedTuple):
+    """So many of a group have to agree. `who`: the group, or `role:admin`."""
+
+    needed: int
+    who: str
+
+    def __str__(self) -> str:
+        return f"{self.needed} of {self.who}"
+
+
+class AccessPolicy(NamedTuple):
+    """One of a text."""
+
+    id: str
+    permits: bool
+    canonical_json: str
+    """As JSON: equal where two texts say the same."""
+    agreement: PolicyApprovalRequirement | None = None
+    urgent_s: float = 0.0
+    """So long a call may go before its agreement; 0: it may not."""
+    step_actions: tuple[str, ...] = ()
+    """The actions of steps that it names; none: it is about people."""
+    reads_signers: bool = False
+    """It reads `context.signers`."""
+
+
+class PoliciesInvalid(ValueError):
+    """These are no rules. `problems`: (place in the text, what is wrong)."""
+
+    def __init__(self, problems: Sequence[tuple[str, str]]) -> None:
+        super().__init__(
+            "; ".join(f"{place}: {message}" if place else message for place, message in problems[:5])
+        )
+        self.problems = tuple(problems)
+
+
+def parse_policies(text: str) -> tuple[AccessPolicy, ...]:
+    """The rules of a text, in their order. For 300 it takes a fifth of a second. Raises RulesInvalid."""
+    if len(text.encode()) > rules_bytes_max:
+        raise PoliciesInvalid(
+            [("", f"the text has more than {rules_bytes_max} bytes (limit: rules_bytes_max)")]
+        )
+    text = _LINE_END.sub("\n", text.removeprefix(BYTE_ORDER_MARK))
+    if misleading := _find_misleading_characters(text):
+        raise PoliciesInvalid(misleading)
+    statements = _split_statements(text)
+    if len(statements) > rules_max:
+        raise PoliciesInvalid([("", f"there are {len(statements)} rules (limit: rules_max={rules_max})")])
+    problems, rules = [], []
+    policies, faults = _validate_statements([statement for _, statement in statements])
+    known: dict[str, int] = {}
+    for number, (line, _) in enumerate(statements, 1):
+        try:
+            if number in faults:
+                raise PoliciesInvalid([("", message) for message in faults[number]])
+            rule = _validated_policy(policies[number], number)
+        except PoliciesInvalid as error:
+            problems += [(f"line {line}", message) for _, message in error.problems]
+            continue
+        if rule.id in known:
+            problems.append(
+                (f"line {line}", f"line {known[rule.id]} has a rule {rule.id!r}, too: give it another @id")
+            )
+        known.setdefault(rule.id, line)
+        rules.append(rule)
+    problems = problems or [
+        ("", message) for message in step_limit_errors(filter(is_step_policy, policies.values()))
+    ]
+    if problems:
+        raise PoliciesInvalid(problems)
+    return tuple(rules)
+
+
+@lru_cache(maxsize=16)
+def load_policies(text: str) -> tuple[AccessPolicy, ...]:
+    """The same of a text that is in force: it was read when it was put."""
+    return tuple(_to_access_policy(id, policy) for id, policy in policies_by_name(text).items())
+
+
+def _to_access_policy(id: str, policy: Any) -> AccessPolicy:
+    agreement, urgent_s = parse_approval_annotations(policy.get("annotations") or {})
+    of_steps = tuple(actions_of(policy)) if is_step_policy(policy) else ()
+    meaning = json.dumps(policy, sort_keys=True)
+    return AccessPolicy(
+        id,
+        policy["effect"] == "permit",
+        meaning,
+        agreement,
+        urgent_s,
+        of_steps,
+        references_signers(policy["conditions"]),
+    )
+
+
+def _validate_statements(statements: Sequence[str]) -> tuple[dict[int, Any], dict[int, list[str]]]:
+    """By their numbers: those that can be read, as JSON; and what there is against each one."""
+    policies: dict[int, Any] = {}
+    found: dict[int, list[str]] = {}
+    by_schema: dict[str, list[tuple[int, str]]] = {SCHEMA: [], STEP_SCHEMA: []}
+    for number, statement in enumerate(statements, 1):
+        try:
+            policy = policies[number] = _parse_statement(statement)
+        except PoliciesInvalid as error:
+            found[number] = [message for _, message in error.problems]
+            continue
+        of_steps = is_step_policy(policy)
+        if of_steps and (faults := step_policy_errors(policy)):
+            found[number] = faults
+        else:
+            by_schema[STEP_SCHEMA if of_steps else SCHEMA].append((number, statement))
+    for schema, numbered in by_schema.items():
+        for start in range(0, len(numbered), _VALIDATION_BATCH):
+            batch = numbered[start : start + _VALIDATION_BATCH]
+            if not validation_errors("\n".join(statement for _, statement in batch), schema):
+                continue
+            for number, statement in batch:
+                if problems := validation_errors(statement, schema):
+                    plainer = caller_policy_errors(policies[number]) if schema is SCHEMA else []
+                    found[number] = plainer or list(dict.fromkeys(map(_strip_error_prefix, problems)))
+    return policies, found
+
+
+def _parse_statement(statement: str) -> Any:
+    """As JSON; no schema is asked yet. Raises RulesInvalid."""
+    code = "".join(piece for piece in _LEXEME.findall(statement) if not piece.startswith(('"', "//")))
+    if len(_PART.findall(code)) > rule_parts_max:
+        raise PoliciesInvalid(
+            [("", f"{_TOO_LONG} (limit: rule_parts_max={rule_parts_max} operators and brackets)")]
+        )
+    try:
+        found = parse_cedar(statement)
+    except ValueError as error:
+        problems = validation_errors(statement, SCHEMA) or [str(error)]
+        raise PoliciesInvalid(
+            [("", message) for message in dict.fromkeys(map(_strip_error_prefix, problems))]
+        ) from None
+    if found["templates"]:
+        raise PoliciesInvalid(
+            [("", "this is a template (?principal, ?resource): write the rule with its names")]
+        )
+    [policy] = found["staticPolicies"].values()
+    if _depth(policy) > _DEPTH_MAX:
+        raise PoliciesInvalid([("", f"{_TOO_LONG} (limit: some 50 operators in a row, or in each other)")])
+    return policy
+
+
+def _depth(value: Any) -> int:
+    inner = value.values() if isinstance(value, dict) else value if isinstance(value, list) else None
+    return 0 if inner is None else 1 + max(map(_depth, inner), default=0)
+
+
+def _validated_policy(policy: Any, number: int) -> AccessPolicy:
+    """Of one in which Cedar finds no fault."""
+    annotations = policy.get("annotations") or {}
+    unknown = sorted(annotations.keys() - {"id", "agree", "urgent", "about"})
+    if unknown:
+        raise PoliciesInvalid([("", f"@{unknown[0]} is unknown: there are @id, @about, @agree and @urgent")])
+    permits = policy["effect"] == "permit"
+    id = annotations.get("id") or f"rule {number}"
+    if not _ID.fullmatch(id):
+        raise PoliciesInvalid(
+            [("", f"@id({id[:80]!r}): a name has letters, digits, spaces, '.', '_' and '-', at most 80")]
+        )
+    if id in _built_in_ids() or id == GRANTS_RULE:
+        raise PoliciesInvalid([("", f"@id({id!r}) is the name of a rule that is built in: take another")])
+    _check_approval_annotations(annotations, permits)
+    if references_signers(policy["conditions"]) and actions_of(policy) != [Permission.WRITE]:
+        text = (
+            f'only who registers a workflow brings signatures: write action == Action::"{Permission.WRITE}"'
+        )
+        raise PoliciesInvalid([("", f"context.signers would be empty for all who read or start, as {text}")])
+    return _to_access_policy(id, policy)
+
+
+def _check_approval_annotations(annotations: Mapping[str, str | None], permits: bool) -> None:
+    if "agree" not in annotations:
+        if "urgent" in annotations:
+            raise PoliciesInvalid(
+                [("", "@urgent goes with @agree: it says how long a call may go before it is agreed to")]
+            )
+        return
+    if not annotations.get("id"):  # its place in the text would be its name, and is changed by other rules
+        raise PoliciesInvalid([("", "@agree goes with @id: people agree to a call for a rule by its name")])
+    if permits:
+        raise PoliciesInvalid(
+            [("", "@agree is a door in a wall: it stands before a forbid, not before a permit")]
+        )
+    agreement, urgent_s = parse_approval_annotations(annotations)
+    if agreement is None:
+        value = annotations["agree"] or ""
+        text = f'@agree({value!r}): write @agree("2 of finance") for a group, or @agree("1 of role:admin")'
+        raise PoliciesInvalid([("", text)])
+    if "urgent" in annotations and not urgent_s:
+        text = f'@urgent({annotations["urgent"] or ""!r}): write a time up to 8 hours, as "30m" or "2h"'
+        raise PoliciesInvalid([("", text)])
+
+
+def parse_approval_annotations(
+    annotations: Mapping[str, str | None],
+) -> tuple[PolicyApprovalRequirement | None, float]:
+    """What a rule asks for, and how long a call may go before it."""
+    found = _AGREE.fullmatch(annotations.get("agree") or "")
+    if found is None or int(found[1]) > approvers_max:
+        return None, 0.0
+    if found[2].startswith("role:") and found[2].removeprefix("role:") not in ROLES:
+        return None, 0.0
+    length = _URGENT.fullmatch(annotations.get("urgent") or "")
+    urgent_s = int(length[1]) * _SECONDS[length[2]] if length is not None else 0.0
+    return PolicyApprovalRequirement(int(found[1]), found[2]), urgent_s if urgent_s <= urgent_s_max else 0.0
+
+
+def _strip_error_prefix(error: str) -> str:
+    """Without the name that Cedar gives to a rule that stands alone."""
+    return error.removeprefix("for policy `policy0`, ").removeprefix("Policy parse error: ")
+
+
+_LEXEME: Final = re.compile(r'"(?:[^"\\]|\\.)*"|//[^\n]*|;|\n|[^"/;\n]+|.', re.DOTALL)
+_PART: Final = re.compile(r"&&|\|\||[-+*.!(\[{]|\b(?:if|has|when|unless)\b")
+_TOO_LONG: Final = "the rule is too long: make several of it, or write a list, as in `resource in [A, B]`"
+_LINE_END: Final = re.compile(r"\r\n?")
+"""Cedar ends a comment at a carriage return, too."""
+_FALSE_LINE_BREAK: Final = re.compile(r"([\x0b\x0c\x85\u2028\u2029])\s*\S")
+"""Editors begin a new line there, and Cedar does not."""
+_CURLY: Final = re.compile("[“”„‟‘’«»]")
+_ABOUT: Final = re.compile(r"@about\s*\(\s*$")
+
+
+def _find_misleading_characters(text: str) -> list[tuple[str, str]]:
+    """Problems of characters that make a text look other than Cedar reads it, one for each line."""
+    found: dict[int, str] = {}
+    lines, line, before = text.split("\n"), 1, ""
+    quotes_balanced = (
+        True  # behind a quote that is not closed, what stands in names is taken for what is between them
+    )
+    for piece in _LEXEME.findall(text):
+        if piece.startswith("//"):
+            message = _in_comment(piece)
+        elif piece == '"' or (piece.startswith('"') and "\n" in piece):  # not closed where it was meant to be
+            message, quotes_balanced = _curly(lines[line - 1]), False
+        elif piece.startswith('"'):
+            message = "" if _ABOUT.search(before) else _in_name(piece)
+        else:
+            message = _curly(piece) or _between_names(piece) or (_not_ascii(piece) if quotes_balanced else "")
+        if message:
+            found.setdefault(line, message)
+        line, before = line + piece.count("\n"), piece
+    return [(f"line {line}", message) for line, message in found.items()]
+
+
+def _in_comment(comment: str) -> str:
+    end = _FALSE_LINE_BREAK.search(comment)
+    if end is None:
+        return ""
+    return (
+        f"{_describe_character(end[1])} ends no line, "
+        "so what follows it is part of the comment: make it a plain line break"
+    )
+
+
+def _in_name(quoted: str) -> str:
+    odd = next((each for each in quoted if _is_invisible(each)), None)
+    if odd is None:
+        return ""
+    return (
+        f"{quoted[:80]!r} has {_describe_character(odd)}, and so is another name than it seems: type it anew, or write "
+        f"\\u{{{ord(odd):x}}} if that is meant"
+    )
+
+
+def _between_names(piece: str) -> str:
+    if "#" in piece:
+        return "# means nothing here: a comment begins with //"
+    odd = next((each for each in piece if _is_invisible(each) and not each.isspace()), None)
+    return "" if odd is None else f"there is {_describe_character(odd)}, which cannot be seen: delete it"
+
+
+def _not_ascii(piece: str) -> str:
+    odd = next((each for each in piece if not each.isascii() and not each.isspace()), None)
+    return (
+        ""
+        if odd is None
+        else f"there is {_describe_character(odd)}: outside of quotes and comments Cedar takes only ASCII"
+    )
+
+
+def _curly(piece: str) -> str:
+    quote = _CURLY.search(piece)
+    return "" if quote is None else f'there is a curly quote ({quote[0]}): write " instead'
+
+
+def _is_invisible(character: str) -> bool:
+    return character != " " and unicodedata.category(character) in ("Cc", "Cf", "Zs", "Zl", "Zp")
+
+
+def _describe_character(character: str) -> str:
+    return f"U+{ord(character):04X} ({unicodedata.name(character, 'a control character').lower()})"
+
+
+def _split_statements(text: str) -> list[tuple[int, str]]:
+    """Each rule with the line on which it begins."""
+    found: list[tuple[int, str]] = []
+    line, start_line, parts = 1, 0, list[str]()
+    for piece in _LEXEME.findall(text):
+        if not start_line and piece.strip() and not piece.startswith("//"):
+            start_line = line
+        parts.append(piece)
+        line += piece.count("\n")
+        if piece == ";":
+            found.append((start_line, "".join(parts)))
+            start_line, parts = 0, []
+    if start_line:
+        found.append((start_line, "".join(parts)))
+    return found
+
+
+@lru_cache(maxsize=1)
+def _built_in_ids() -> frozenset[str]:
+    return frozenset(policies_by_name(BUILT_IN))
+
+
+def merge_policies(texts: Iterable[str]) -> dict[str, Any]:
+    """Rules of several texts that were read, by name, those that are built in before them."""
+    found = policies_by_name(BUILT_IN)
+    for text in texts:
+        own = policies_by_name(text)
+        found |= {name: own[id] for id, name in disambiguate_names(found, own).items()}
+    return found
+
+
+def disambiguate_names(others: Container[str], own: Iterable[str]) -> dict[str, str]:
+    """What rules are called that stand behind others: one whose name is taken gets a number."""
+    names = {}
+    for id in own:
+        name, number = id, 2
+        while name in others:
+            name, number = f"{id} ({number})", number + 1
+        names[id] = name
+    return names

@@ -1,0 +1,277 @@
+"""What is wrong with a rule about steps, and what to write instead. Pure.
+
+Cedar compares names as texts and knows nothing of hosts: a rule with `API.example:443` would be taken, and never match.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Iterator
+from ipaddress import ip_address
+from posixpath import normpath
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from node.authorization.audiences import CERTIFICATE_AUDIENCE, audience_error
+from node.authorization.hosts import (
+    HostInvalid,
+    format_endpoint,
+    is_ip_address,
+    normalize_host,
+    split_endpoint,
+)
+from node.authorization.step_schema import (
+    STEP_RESOURCE_TYPES,
+    actions_of,
+    entities_in,
+    entity_types_in,
+    walk_policy_json,
+)
+
+rule_ports_max: Final = 64
+"""That one text names: each is a listener of every walled runner that it is permitted to."""
+rule_addresses_max: Final = 64
+"""That its permits name; names of hosts have no bound of their own."""
+rule_folders_max: Final = 100
+"""That it names: each may be a mount."""
+_PATH_BYTES_MAX: Final = 4095
+
+CONNECTION_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
+_SECRET_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,99}")
+_WORKFLOW_ID: Final = re.compile(r"[A-Za-z0-9._~:-]{1,200}")
+_DEFAULT_PORTS: Final = {
+    "https": 443,
+    "wss": 443,
+    "http": 80,
+    "ws": 80,
+    "postgres": 5432,
+    "postgresql": 5432,
+    "mysql": 3306,
+    "redis": 6379,
+}
+_ACTIONS: Final = ", ".join(f'Action::"{action}"' for action in STEP_RESOURCE_TYPES)
+_PRINCIPAL_EXAMPLE: Final = 'principal in Workflow::"refund", or principal == Step::"refund/pay_out"'
+_RESOURCE_EXAMPLES: Final = {
+    "connect": 'resource == Host::"api.example:443", or resource in Domain::"example:443"',
+    "secret": 'resource == Secret::"NAME"',
+    "identity": 'resource == Audience::"sts.amazonaws.com"',
+    "write": 'resource in Folder::"/data/out"',
+    "use": 'resource == Connection::"NAME"',
+}
+_PARENT_TYPES: Final = {"connect": "Domain", "secret": "Tenant", "use": "Tenant"}
+_CONTAINER_TYPES: Final = {"Domain": "resource", "Workflow": "principal", "Tenant": "principal"}
+"""Nobody who asks, and nothing that is asked for, is one of these."""
+
+
+def step_policy_errors(policy: Any) -> list[str]:
+    """Of one that `is_about_steps`, before Cedar's own check: that would say less."""
+    found = [*_scope_errors(policy), *_equality_errors(policy)]
+    if policy.get("annotations", {}).keys() & {"agree", "urgent"}:
+        found.append(
+            "a step waits for nobody's agreement: leave @agree and @urgent out, or ask for one to "
+            '`Action::"access:manage"`, by which rules are changed'
+        )
+    for kind, id in sorted(set(entities_in([policy["principal"], policy["resource"], policy["conditions"]]))):
+        if kind in _CHECKS and (what := _CHECKS[kind](kind, id)):
+            found.append(f"{_format_entity(kind, id)}: {what}")
+    return found
+
+
+def caller_policy_errors(policy: Any) -> list[str]:
+    """Of one about people that speaks of steps in its conditions, or as its resource."""
+    named = set(entities_in([policy["resource"], policy["conditions"]]))
+    kinds = {kind for kind, _ in named}.union(entity_types_in(policy["resource"]))
+    if kinds.isdisjoint(("Step", "Host", "Domain", "Audience", "Folder")) and not any(
+        ("Action", action) in named for action in STEP_RESOURCE_TYPES
+    ):
+        return []
+    return [f"a rule about steps names its action before any `when`, as `action == …` with one of {_ACTIONS}"]
+
+
+def step_limit_errors(policies: Iterable[Any]) -> list[str]:
+    """Of all rules about steps of one text, each without a fault."""
+    named = {(policy["effect"], *each) for policy in policies for each in entities_in(policy)}
+    endpoints = [(effect, *split_endpoint(id)) for effect, kind, id in named if kind in ("Host", "Domain")]
+    addresses = {host for effect, host, _ in endpoints if effect == "permit" and is_ip_address(host)}
+    counts = (
+        ("ports", len({port for _, _, port in endpoints}), rule_ports_max),
+        ("addresses", len(addresses), rule_addresses_max),
+        ("folders", len({id for _, kind, id in named if kind == "Folder"}), rule_folders_max),
+    )
+    return [
+        f"the rules name {count} {what} (limit: rule_{what}_max={most})"
+        for what, count, most in counts
+        if count > most
+    ]
+
+
+def _scope_errors(policy: Any) -> Iterator[str]:
+    actions = actions_of(policy)
+    own = [action for action in actions if action in STEP_RESOURCE_TYPES]
+    if not own:
+        prefix = f"a step is not asked for {actions[0][:80]!r}" if actions else "this is about steps"
+        yield f"{prefix}: name what they do, by one or several of {_ACTIONS}"
+        return
+    if other := next((action for action in actions if action not in STEP_RESOURCE_TYPES), None):
+        yield f"{own[0]!r} is what steps do, and {other[:80]!r} is not: make two rules of it"
+    if not {"Step", "Workflow", "Tenant"}.issuperset(entity_types_in(policy["principal"])):
+        yield f"{own[0]!r} is what steps do, whoever has started them: write {_PRINCIPAL_EXAMPLE}"
+    kinds = entity_types_in(policy["resource"])
+    for action in own:
+        if not {STEP_RESOURCE_TYPES[action], _PARENT_TYPES.get(action)}.issuperset(kinds):
+            more = "" if len(own) == 1 else "make a rule of its own for it, and "
+            yield f"{action!r} is not done to a {kinds[-1][:80]}: {more}write {_RESOURCE_EXAMPLES[action]}"
+
+
+def _equality_errors(policy: Any) -> Iterator[str]:
+    """Comparisons that are never true."""
+    compared: list[tuple[str, Any]] = []
+    for side in ("principal", "resource"):
+        scope = policy[side]
+        if scope["op"] == "==":
+            compared.append((side, scope))
+        elif (kind := scope.get("entity_type")) in _CONTAINER_TYPES:
+            yield f'no {side} is a {kind}, but it may be in one: write {side} in {kind}::"…"'
+    for part in walk_policy_json(policy["conditions"]):
+        for operator in ("==", "!=", "contains") if isinstance(part, dict) else ():
+            match part.get(operator):
+                case {"left": {"Var": side}, "right": other} | {"left": other, "right": {"Var": side}}:
+                    compared.append((side, other))
+    for side, other in compared:
+        for kind, id in entities_in(other):
+            if kind in _CONTAINER_TYPES:
+                yield f"no {side} is a {kind}, but it may be in one: write {side} in {_format_entity(kind, id)}"
+
+
+def _format_entity(kind: str, id: str) -> str:
+    return f"{kind}::{json.dumps(id[:300], ensure_ascii=False)}"
+
+
+def _endpoint_error(kind: str, id: str) -> str:
+    try:
+        canonical = _canonical_entity(kind, id.strip())
+    except HostInvalid as error:
+        return str(error)
+    if canonical == (kind, id):
+        return ""
+    return (
+        f"{_explain_correction(kind, id, canonical[0])}: "
+        f"write {'resource in ' * (canonical[0] != kind == 'Host')}{_format_entity(*canonical)}"
+    )
+
+
+def _explain_correction(kind: str, id: str, canonical_kind: str) -> str:
+    if "://" in id:
+        return "a rule names host and port, not a URL"
+    if id.startswith(("*", ".", ":")) and not id.startswith("::"):
+        return "there are no wildcards, and a Domain is a name with all that end in it"
+    if canonical_kind != kind:
+        return "an address is a Host"
+    if not re.search(r"(?:^[^:]*|\]):[0-9]+$", id.strip()):
+        return "the port is missing"
+    return "each host has one spelling, so that no other gets past a forbid"
+
+
+def _canonical_entity(kind: str, text: str) -> tuple[str, str]:
+    """(type, id) as it has to be written; without a port that of HTTPS is guessed. Raises HostInvalid."""
+    host, port = _host_and_port(text)
+    if host in ("", "*") or host.startswith(("*.", ".")):
+        kind, host = "Domain", host.removeprefix("*").removeprefix(".")
+    if not host:
+        return kind, format_endpoint("any", port).removeprefix("any")
+    if "*" in host:
+        raise HostInvalid('there are no wildcards: resource in Domain::"example:443" is all that end in it')
+    name = normalize_host(host)
+    if is_ip_address(name):
+        kind, address = "Host", ip_address(name)
+        if address.is_unspecified or address.is_multicast:
+            raise HostInvalid('this is the address of no host; all public ones are in Domain::":443"')
+    return kind, format_endpoint(name, port)
+
+
+def _host_and_port(text: str) -> tuple[str, int]:
+    if "://" in text:
+        try:
+            url = urlsplit(text)
+            return url.hostname or "?", url.port or _DEFAULT_PORTS.get(url.scheme, 443)
+        except ValueError:
+            raise HostInvalid("a rule names host and port, not a URL, as in api.example:443") from None
+    if "/" in text:
+        raise HostInvalid("a rule names one host and its port, without a path or a range of addresses")
+    if ":" not in text or text.endswith("]"):
+        return text, 443
+    if re.search(r":(\*|[0-9]+ *[-,][-, 0-9]+)$", text):
+        raise HostInvalid("a rule names each port by itself: write a list, as `when { resource in [A, B] }`")
+    return split_endpoint(text)
+
+
+def _folder_error(kind: str, id: str) -> str:
+    if not id.startswith("/"):
+        return 'a folder is named from the root, as Folder::"/data/out"'
+    if "\0" in id or len(id.encode()) > _PATH_BYTES_MAX:
+        return f"a path has no NUL, and {_PATH_BYTES_MAX} bytes at most"
+    if "*" in id:
+        return "there are no wildcards, and a folder is named with all that is in it"
+    if id != (normal := normalize_folder(id)):
+        return f"each folder has one spelling, without `..`, `.` and a last `/`: write {_format_entity(kind, normal)}"
+    return ""
+
+
+def normalize_folder(path: str) -> str:
+    """As rules name it."""
+    return normpath("/" + path.lstrip("/")) if path.startswith("/") else path
+
+
+def _step_error(kind: str, id: str) -> str:
+    workflow, slash, step = id.partition("/")
+    if not slash or not step:
+        return f"a step is WORKFLOW/STEP_ID; for all of them write principal in {_format_entity('Workflow', workflow)}"
+    if what := _workflow_error("Workflow", workflow):
+        return what
+    if step == "*":
+        return f"there are no wildcards: write principal in {_format_entity('Workflow', workflow)}"
+    escaped = re.sub(r"%(?!25|2F)", "%25", step.replace("%2f", "%2F")).replace("/", "%2F")
+    if escaped != step:
+        return f"in the id of a step / is %2F and % is %25: write {_format_entity(kind, f'{workflow}/{escaped}')}"
+    return ""
+
+
+def _workflow_error(kind: str, id: str) -> str:
+    if _WORKFLOW_ID.fullmatch(id):
+        return ""
+    if "/" in id:
+        return f"one step of a workflow is {_format_entity('Step', id)}"
+    if "*" in id:
+        return "there are no wildcards: a plain `principal` is every step"
+    return 'the id of a workflow has letters, digits and ._~:- only; one that is sent along is "inline"'
+
+
+def _secret_error(kind: str, id: str) -> str:
+    if _SECRET_NAME.fullmatch(id):
+        return ""
+    return "the name of a secret is 1 to 100 letters, digits and _; a plain `resource` is every secret"
+
+
+def _connection_error(kind: str, id: str) -> str:
+    if CONNECTION_NAME.fullmatch(id):
+        return ""
+    return (
+        "the name of a connection is 1 to 100 letters, digits and _.-; a plain `resource` is every connection"
+    )
+
+
+def _audience_error(kind: str, id: str) -> str:
+    return "" if id == CERTIFICATE_AUDIENCE else audience_error(id)
+
+
+_CHECKS: Final[dict[str, Callable[[str, str], str]]] = {
+    "Host": _endpoint_error,
+    "Domain": _endpoint_error,
+    "Folder": _folder_error,
+    "Step": _step_error,
+    "Workflow": _workflow_error,
+    "Secret": _secret_error,
+    "Connection": _connection_error,
+    "Audience": _audience_error,
+}

@@ -1,0 +1,264 @@
+"""Whether a replica keeps up with the leader, and what the leader knows beside the log.
+
+A follower cannot tell by itself how far it lags, so it asks: once for each leader, and every `pace_s` while somebody
+reads here. No read waits for that, except where the replica has not been found current since it last lost touch, and
+where the answer depends on which attempts run and the leader's last word on that is old.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Final, TypeVar
+
+from node.caller import current_caller, set_caller
+from node.cluster.access_freshness import is_irrevocable
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.local_reads import wire
+from node.cluster.local_reads.request_context import current_regional_request
+from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.rpc import wire as engine_wire
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.reads.eta import EtaRange
+from node.coordinator.state.state import AttemptKey
+from node.errors import NotLeader, ThaiyyalError, Unavailable
+from raft.machine import RaftStatus
+
+T = TypeVar("T")
+
+running_reported_max: Final = 20_000
+"""Attempts that the leader tells a replica to be running; with more, what depends on that is read at the leader."""
+etas_requested_max: Final = 100
+"""Executions whose expected ends a replica asks for at once: those that were read last."""
+_POLL_S: Final = 0.004  # nothing tells of an entry without commands
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaLagSettings:
+    """Numbers of reading at a replica."""
+
+    lag_s_max: float = 1.0
+    """Maximum lag behind the leader at which a replica serves reads. Applies only while a leader is reachable."""
+    pace_s: float = 0.5
+    """Interval at which a replica that serves reads checks its lag with the leader."""
+    linger_s: float = 30.0
+    """Time after the last read for which a replica continues to check its lag."""
+    patience_s: float = 1.0
+    """Time that a read waits for the lag check, or for the replica to reach the state that the reader's node has
+    seen."""
+
+
+class ReplicaLagMonitor:
+    """Of one node with a replica. `close()` at its end."""
+
+    def __init__(
+        self,
+        *,
+        coordinator: Coordinator,
+        calls: engine_wire.EngineRpc,
+        watch: LeaderWatch,
+        topology: RegionTopology,
+        status: Callable[[], RaftStatus | None],
+        settings: ReplicaLagSettings | None = None,
+    ) -> None:
+        self.settings = settings or ReplicaLagSettings()
+        self.running: frozenset[AttemptKey] | None = frozenset()
+        """As the leader last said; None: too many to tell."""
+        self.ends: dict[str, EtaRange] = {}
+        self._coordinator = coordinator
+        self._calls = calls
+        self._watch = watch
+        self._topology = topology
+        self._status = status
+        self._loop = asyncio.get_running_loop()
+        self._is_behind = False
+        self._is_checked = False  # since it last lost touch
+        self._read_at = self._running_wanted_at = self._running_reported_at = -inf
+        self._expected: dict[str, float] = {}  # when each was last read
+        self._waiters: set[asyncio.Timeout] = set()
+        self._round_over = asyncio.Event()
+        self._hurry = asyncio.Event()
+        self._poll_task: asyncio.Task[None] | None = None
+        self._is_closed = False
+        calls.serve(wire.LEADER_PROGRESS, self._on_pace)
+        watch.add_listener(lambda *_: self._check_anew())
+        topology.on_spread = self._check_anew
+
+    async def close(self) -> None:
+        """It asks no more."""
+        self._is_closed = True
+        if self._poll_task is not None and self._poll_task.cancel():
+            await asyncio.wait({self._poll_task})
+
+    def is_complete(self) -> bool:
+        """Does it copy the log, and has it all of the history?"""
+        status = self._status()
+        return (
+            status is not None
+            and (status.node_id in status.voters or status.node_id in status.learners)
+            and not self._watch.is_standby()
+            and self._coordinator.history_complete
+        )
+
+    def has_current_access_data(self) -> bool:
+        """Return whether the replica is recent enough to serve callers whose access can be revoked."""
+        return self._watch.has_current_access_data()
+
+    async def may_serve(self, floor: int, *, is_cut_off: bool) -> bool:
+        """With everything up to the entry `floor` in the answer. `is_cut_off`: the reader has no leader to ask."""
+        if not self.is_complete():
+            return False
+        if not (self.has_current_access_data() or is_irrevocable(current_caller())):
+            return False
+        if is_cut_off:
+            return self._coordinator.replica.applied_index >= floor
+        if not self._coordinator.is_leading:
+            self._read_at = self._loop.time()
+            self._ensure_polling()
+            if not self._is_behind and not (self._is_checked and self._topology.is_in_touch()):
+                await self._next_round()
+            if self._is_behind:
+                return False
+        return await self._has_applied(floor, self.settings.patience_s)
+
+    async def refresh_running(self) -> bool:
+        """An answer has depended on `running`. True: that was old, and the leader was asked."""
+        now = self._running_wanted_at = self._loop.time()
+        if now - self._running_reported_at <= self.settings.lag_s_max + self.settings.pace_s:
+            return False
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self.settings.patience_s):
+                while self._running_reported_at < now and self._topology.reaches_leader():
+                    await self._next_round()
+        return True
+
+    def request_eta(self, execution_id: str) -> None:
+        """Its expected end is in `ends` soon, if the leader knows one."""
+        self._expected.pop(execution_id, None)
+        self._expected[execution_id] = self._loop.time()
+        if len(self._expected) > etas_requested_max:
+            del self._expected[next(iter(self._expected))]
+
+    async def while_current(self, waiting: Awaitable[T]) -> T:
+        """Wait for what the log is to bring. Raises Unavailable when it brings nothing any more."""
+        broken = asyncio.timeout(None)
+        try:
+            async with broken:
+                self._waiters.add(broken)
+                self._ensure_polling()
+                try:
+                    return await waiting
+                finally:
+                    self._waiters.discard(broken)
+        except TimeoutError:
+            if not broken.expired():
+                raise
+            raise Unavailable("the replica of this region has fallen behind") from None
+
+    # ---- asking the leader ------------------------------------------------------------------------------------
+
+    def _check_anew(self) -> None:
+        self._is_checked = False
+        if self._watch.vicinity is not None:
+            self._ensure_polling()
+            self._hurry.set()
+
+    def _ensure_polling(self) -> None:
+        if (self._poll_task is None or self._poll_task.done()) and not self._is_closed:
+            self._poll_task = self._loop.create_task(self._poll_while_needed(), name="near.pace")
+
+    async def _next_round(self) -> None:
+        self._ensure_polling()
+        self._hurry.set()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self.settings.patience_s):
+                await self._round_over.wait()
+
+    async def _poll_while_needed(self) -> None:
+        set_caller(None)
+        current_regional_request.set(None)
+        while True:
+            self._hurry.clear()
+            await self._check()
+            if self._is_behind or self._topology.cut_off() or not self.is_complete():
+                while self._waiters:
+                    self._waiters.pop().reschedule(self._loop.time())
+            is_read = self._loop.time() - self._read_at < self.settings.linger_s
+            is_open = (self._is_behind or not self._is_checked) and self._topology.reaches_leader()
+            if not (is_read or self._waiters or (is_open and self._is_replicating())):
+                return
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self.settings.pace_s):
+                    await self._hurry.wait()
+
+    def _is_replicating(self) -> bool:
+        """One whose vote was taken away hears of no leader any more."""
+        status = self._status()
+        return status is not None and status.leader_id is not None and self._watch.vicinity is not None
+
+    async def _check(self) -> None:
+        leader, now, settings = self._watch.leader_id, self._loop.time(), self.settings
+        if not self._topology.is_in_touch():
+            self._is_checked = False
+        if leader is None or not self._topology.reaches_leader() or not self.is_complete():
+            return
+        self._expected = {id: at for id, at in self._expected.items() if now - at < settings.linger_s}
+        call = wire.LeaderProgressRequest(
+            now - self._running_wanted_at < settings.linger_s, list(self._expected)
+        )
+        try:
+            if leader == self._topology.node_id:
+                pace = wire.LeaderProgress(self._coordinator.replica.applied_index)
+            else:
+                timeout_s = settings.patience_s + self._topology.latency_allowance_s(leader)
+                response = await self._calls.call(
+                    leader, wire.LEADER_PROGRESS, engine_wire.encode(call), timeout_s=timeout_s
+                )
+                pace = wire.decoded(response, wire.LeaderProgress)
+                if call.wants_running:
+                    self.running = None if pace.running is None else frozenset(pace.running)
+                    self._running_reported_at = self._loop.time()
+        except ThaiyyalError:  # also of a leader of an earlier release
+            self._is_behind |= self._topology.is_in_touch() and not self._is_checked
+            return
+        self.ends = pace.ends
+        if self._is_checked:
+            self._end_round()
+        patience_s = settings.lag_s_max if self._is_checked else settings.lag_s_max / 4
+        self._is_behind = not await self._has_applied(pace.applied_index, patience_s)
+        self._is_checked = True
+        self._end_round()
+
+    def _end_round(self) -> None:
+        self._round_over.set()
+        self._round_over = asyncio.Event()
+
+    async def _has_applied(self, index: int, patience_s: float) -> bool:
+        until = self._loop.time() + patience_s
+        while self._coordinator.replica.applied_index < index:
+            if self._loop.time() >= until:
+                return False
+            await asyncio.sleep(_POLL_S)
+        return True
+
+    # ---- at the leader ----------------------------------------------------------------------------------------
+
+    async def _on_pace(self, caller: str, payload: bytes) -> bytes:
+        call, coordinator = wire.decoded(payload, wire.LeaderProgressRequest), self._coordinator
+        if not coordinator.is_leading:
+            raise NotLeader("this node does not lead")
+        scheduler, live = coordinator.leader.scheduler, coordinator.state.executions
+        include_running = call.wants_running and scheduler.running <= running_reported_max
+        ends = {
+            id: coordinator.expected_end(live[id]) for id in call.expected[:etas_requested_max] if id in live
+        }
+        return engine_wire.encode(
+            wire.LeaderProgress(
+                coordinator.replica.applied_index,
+                scheduler.running_keys() if include_running else None,
+                {id: end for id, end in ends.items() if end is not None},
+            )
+        )

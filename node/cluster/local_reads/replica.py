@@ -1,0 +1,169 @@
+"""A replica answers the readers of its region: its own node's, and those of nodes that have none."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from functools import partial
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from node.cluster.local_reads import wire
+from node.cluster.local_reads.lag_monitor import ReplicaLagMonitor
+from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.rpc import wire as engine_wire
+from node.cluster.rpc.event_pages import event_pages
+from node.cluster.rpc.queries import Query, RequestType, group_by_method, request_decoder
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.engine import TERMINAL, ExecutionView
+from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S
+from node.coordinator.leader.reads.execution_reads import running_per_leader
+from node.coordinator.state.state import AttemptKey
+from node.errors import RequestInvalid, ThaiyyalError, Unavailable
+from node.identity.node_roles import role_forbidden_error
+
+Handler = Callable[[bytes], Awaitable[bytes]]
+
+
+class LocalReadServer:
+    """Of one node with a replica."""
+
+    def __init__(
+        self,
+        *,
+        coordinator: Coordinator,
+        calls: engine_wire.EngineRpc,
+        topology: RegionTopology,
+        lag_monitor: ReplicaLagMonitor,
+        request_types: Iterable[RequestType],
+        wall: Callable[[], float] = time.time,
+    ) -> None:
+        self._coordinator = coordinator
+        self._calls = calls
+        self._topology = topology
+        self._lag_monitor = lag_monitor
+        self._wall = wall
+        self._local_query_types = [kind for kind in request_types if getattr(kind, "is_near", False)]
+        self._readers: dict[str, Callable[[bytes], Query[Any]]] = {}
+        self._handlers: dict[str, Handler] = {}
+        calls.serve(wire.READ, self._on_read)
+        calls.serve(wire.STATUS, self._on_status)
+        calls.serve_stream(wire.EVENTS, self._on_events)
+
+    def serve(self, method: str, handler: Handler) -> None:
+        """A read that any node may ask of the leader, and that is no Question, as this replica answers it."""
+        self._handlers[method] = handler
+
+    async def _on_status(self, caller: str, payload: bytes) -> bytes:
+        index = self._coordinator.replica.applied_index if self._lag_monitor.is_complete() else None
+        return engine_wire.encode(
+            wire.LocalReplicaStatus(
+                index, self._topology.eligible_voters(), self._lag_monitor.has_current_access_data()
+            )
+        )
+
+    async def _on_read(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decoded(payload, wire.LocalReadRequest)
+        if not await self._lag_monitor.may_serve(call.floor, is_cut_off=call.is_cut_off):
+            return engine_wire.encode(wire.LocalReadResponse())
+        answer = error = None
+        try:
+            answer = await self._with_running(
+                await self._prepare_read(caller, call), is_cut_off=call.is_cut_off
+            )
+        except ThaiyyalError as refused:
+            error = engine_wire.to_wire(refused)
+        replica = self._coordinator.replica
+        age_s = max(self._wall() - replica.state.now, 0.0)
+        return engine_wire.encode(wire.LocalReadResponse(replica.applied_index, age_s, answer, error))
+
+    async def _prepare_read(self, caller: str, call: wire.LocalReadRequest) -> Callable[[], Awaitable[bytes]]:
+        """What gives the answer, and may be run twice. A wait is over by then."""
+        if call.method in self._handlers:
+            return partial(self._handlers[call.method], call.payload)
+        if call.method == engine_wire.GET:
+            get = wire.decoded(call.payload, engine_wire.GetCall)
+            if get.wait_s > 0:
+                await self._wait(get, is_cut_off=call.is_cut_off)
+            return partial(self._get, get)
+        query = self._decode_query(call)
+        if query.asked_by == "voters" and self._calls.role_of(caller) == "worker":
+            raise role_forbidden_error(self._topology.node_id, type(query).__name__, "worker")
+
+        async def answer() -> bytes:
+            return engine_wire.encode(await query.execute(self._coordinator))
+
+        return answer
+
+    def _decode_query(self, call: wire.LocalReadRequest) -> Query[Any]:
+        if not self._readers:
+            self._readers = {
+                method: request_decoder(kinds)
+                for method, kinds in group_by_method(self._local_query_types).items()
+            }
+        with contextlib.suppress(KeyError, msgspec.MsgspecError, UnicodeDecodeError):
+            return self._readers[call.method](call.payload)
+        raise RequestInvalid(f"only the leader answers this question of {call.method[:100]}")
+
+    async def _with_running(self, work: Callable[[], Awaitable[bytes]], *, is_cut_off: bool) -> bytes:
+        """Which attempts are with workers is not in the log: the leader's last word stands for it."""
+        used_running = False
+
+        def runs(key: AttemptKey) -> bool:
+            nonlocal used_running
+            used_running = True
+            return key in (self._lag_monitor.running or ())
+
+        before = running_per_leader.set(runs)
+        try:
+            answer = await work()
+            if used_running and not is_cut_off:
+                if await self._lag_monitor.refresh_running():
+                    answer = await work()
+                if self._lag_monitor.running is None:
+                    raise Unavailable("only the leader knows which attempts run")
+            return answer
+        finally:
+            running_per_leader.reset(before)
+
+    async def _view(self, execution_id: str, *, wait_s: float = 0.0) -> ExecutionView:
+        return await self._coordinator.get(execution_id, wait_s=wait_s, stale=True, expects=False)
+
+    async def _wait(self, get: engine_wire.GetCall, *, is_cut_off: bool) -> None:
+        if not is_cut_off:
+            await self._lag_monitor.while_current(self._view(get.execution_id, wait_s=get.wait_s))
+        elif (await self._view(get.execution_id)).status not in TERMINAL:
+            raise Unavailable("its end cannot be seen here")
+
+    async def _get(self, get: engine_wire.GetCall) -> bytes:
+        coordinator = self._coordinator
+        view = await coordinator.get(get.execution_id, steps=get.steps, stale=True, expects=not get.wait_s)
+        is_expected = not (get.wait_s or coordinator.is_leading or view.status in TERMINAL)
+        if is_expected and coordinator.cluster_clock.now() - view.created_at >= FETCH_AGE_MIN_S:
+            self._lag_monitor.request_eta(view.id)
+            if self._topology.is_in_touch():
+                view = replace(view, expected_end=self._lag_monitor.ends.get(view.id))
+        return engine_wire.encode(view)
+
+    async def _on_events(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
+        """It ends without the empty list where the rest is to be had elsewhere."""
+        call, coordinator = wire.decoded(payload, wire.LocalReadRequest), self._coordinator
+        request = wire.decoded(call.payload, engine_wire.EventsCall)
+        if not await self._lag_monitor.may_serve(call.floor, is_cut_off=call.is_cut_off):
+            return
+        id, after = request.execution_id, request.after
+        if call.is_cut_off:
+            has_ended = (await self._view(id)).status in TERMINAL
+            while page := await coordinator.history(id, after=after):
+                after = page[-1].seq
+                yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, page))
+        else:
+            async with contextlib.aclosing(event_pages(coordinator, id, after, stale=True)) as pages:
+                while more := await self._lag_monitor.while_current(anext(pages, None)):
+                    yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, more))
+            has_ended = (await self._view(id)).status in TERMINAL
+        if has_ended:
+            yield engine_wire.encode(wire.LocalEventsPage(coordinator.replica.applied_index, []))

@@ -1,0 +1,249 @@
+"""Reads that a replica of this region may answer: which one is asked, and when the leader in its place.
+
+Nothing that was seen through this node is unseen again. Each answer of the leader or of a replica says how far that one
+was; the highest is the **floor**, and a replica answers once it has applied so far. What is acknowledged reaches the
+replicas at about the time that it reaches this node, so that is a wait of milliseconds.
+
+A replica's "no" is not believed while there is a leader to ask: what it does not find may have been acknowledged
+elsewhere a moment ago.
+
+In a region that is cut off the floor may be out of reach for good, by the entries of the last moment before the cut.
+Then the replica that is furthest answers, except about the things that those entries changed through this node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from math import inf
+from typing import Final
+
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.local_reads import wire
+from node.cluster.local_reads.request_context import current_regional_request
+from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.rpc import wire as engine_wire
+from node.coordinator.engine import ExecutionEvent, ReplicaFreshness
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.errors import Forbidden, NotFound, RequestInvalid, ThaiyyalError, Unavailable
+
+changes_tracked_max: Final = 10_000
+"""Things of which a node remembers by which entry it has last changed them."""
+_READ_TIMEOUT_S: Final = 5.0
+"""For a replica of the region, beyond the reader's own wait."""
+_STATUS_TIMEOUT_S: Final = 1.0
+_RANKED_S: Final = 2.0
+"""So long it holds which replicas of a region that is cut off are furthest."""
+_PENALTY_S: Final = 2.0
+"""A replica that gave no answer is asked last for so long."""
+
+
+class LocalReadRouter:
+    """Of one node, whatever its role."""
+
+    def __init__(
+        self,
+        *,
+        topology: RegionTopology,
+        calls: engine_wire.EngineRpc,
+        watch: LeaderWatch,
+        applied_here: Callable[[], int] | None,
+        level: Callable[[], int],
+    ) -> None:
+        """`applied_here`: None on a node without a replica."""
+        self._topology = topology
+        self._calls = calls
+        self._watch = watch
+        self._applied_here = applied_here
+        self._level = level
+        self._loop = asyncio.get_running_loop()
+        self._floor = 0
+        self._invalidations = self._settled = 0  # the floor is known when these are equal
+        self._changed: dict[str, int] = {}
+        self._penalized_until: dict[str, float] = {}
+        self._ranked: tuple[float, list[str]] = (-inf, [])
+        self._outdated: set[str] = set()  # replicas of the last ranking whose access data is too old
+        self._ranking = asyncio.Lock()
+        topology.reads = self
+
+    # ---- what the leader has said -----------------------------------------------------------------------------
+
+    async def call(self, peer: str, method: str, payload: bytes, *, timeout_s: float | None) -> bytes:
+        """As `Calls.call`, of the leader's engine; the answer raises the floor."""
+        if self._level() < REGIONS_LEVEL:
+            self.invalidate_floor()
+            return await self._calls.call(peer, method, payload, timeout_s=timeout_s)
+        invalidations, request = (
+            self._invalidations,
+            engine_wire.encode(engine_wire.IndexedCall(method, payload)),
+        )
+        encoded = await self._calls.call(peer, engine_wire.INDEXED, request, timeout_s=timeout_s)
+        response = wire.decoded(encoded, engine_wire.IndexedResponse)
+        self._floor = max(self._floor, response.applied_index)
+        self._settled = max(self._settled, invalidations)
+        if response.error is not None:
+            raise engine_wire.from_wire(response.error)
+        return response.answer
+
+    def invalidate_floor(self) -> None:
+        """The leader has done or shown something without saying how far it was: the next read goes there."""
+        self._invalidations += 1
+
+    def changed(self, resource_id: str) -> None:
+        """An execution or a workflow, by a change that was acknowledged just now."""
+        if not resource_id:
+            return
+        self._changed.pop(resource_id, None)
+        self._changed[resource_id] = self._floor
+        if len(self._changed) > changes_tracked_max:
+            del self._changed[next(iter(self._changed))]
+
+    # ---- reading ----------------------------------------------------------------------------------------------
+
+    async def read(
+        self,
+        method: str,
+        payload: Callable[[], bytes],
+        from_leader: Callable[[], Awaitable[bytes]],
+        *,
+        thing: str = "",
+        wait_s: float = 0.0,
+    ) -> bytes:
+        """A replica's answer, else `of_leader()`. `thing`: what it is about. Raises as these, and Unavailable."""
+        while True:
+            is_cut_off = bool(self._topology.cut_off())
+            refused: ThaiyyalError | None = None
+            try:
+                response = await self.read_replica(method, payload, thing=thing, wait_s=wait_s)
+                if response is not None:
+                    return response
+            except ThaiyyalError as error:
+                refused = error
+            try:
+                return await from_leader()
+            except Unavailable as error:
+                if not is_cut_off and self._topology.cut_off():
+                    continue
+                if isinstance(refused, Forbidden | RequestInvalid):
+                    raise refused from None
+                if isinstance(refused, NotFound):
+                    raise unconfirmed_not_found(refused, error) from None
+                raise
+
+    async def read_replica(
+        self, method: str, payload: Callable[[], bytes], *, thing: str = "", wait_s: float = 0.0
+    ) -> bytes | None:
+        """The answer of a replica of this region; None: none is to be used. Raises what that one raises."""
+        is_cut_off = bool(self._topology.cut_off())
+        for replica in await self._replicas(is_cut_off):
+            call = wire.LocalReadRequest(method, payload(), self._floor_for(thing, is_cut_off), is_cut_off)
+            try:
+                encoded = await self._calls.call(
+                    replica, wire.READ, engine_wire.encode(call), timeout_s=wait_s + _READ_TIMEOUT_S
+                )
+                found = wire.decoded(encoded, wire.LocalReadResponse)
+            except ThaiyyalError:
+                found = wire.LocalReadResponse()
+            if found.error is not None:
+                raise engine_wire.from_wire(found.error)
+            if found.answer is not None:
+                self._floor = max(self._floor, found.applied_index)
+                if (visit := current_regional_request.get()) is not None:
+                    visit.record_read(ReplicaFreshness(applied_index=found.applied_index, age_s=found.age_s))
+                return found.answer
+            self._penalize(replica)
+        return None
+
+    async def events(self, execution_id: str, after: int) -> AsyncGenerator[ExecutionEvent | None, None]:
+        """As far as replicas of this region have them. None: they are complete. Else the leader has the rest."""
+        is_cut_off = bool(self._topology.cut_off())
+        for replica in await self._replicas(is_cut_off):
+            request = engine_wire.encode(engine_wire.EventsCall(execution_id, after))
+            floor = self._floor_for(execution_id, is_cut_off)
+            call = engine_wire.encode(wire.LocalReadRequest(engine_wire.EVENTS, request, floor, is_cut_off))
+            chunks = self._calls.stream(replica, wire.EVENTS, call)
+            with contextlib.suppress(ThaiyyalError):
+                async with contextlib.aclosing(chunks):  # type: ignore[type-var]
+                    async for chunk in chunks:
+                        page = wire.decoded(chunk, wire.LocalEventsPage)
+                        self._floor = max(self._floor, page.applied_index)
+                        if not page.events:
+                            yield None
+                            return
+                        for event in page.events:
+                            after = event.seq
+                            yield event
+            if not is_cut_off and self._topology.cut_off():
+                return
+
+    async def can_answer(self) -> bool:
+        """In a region that is cut off: is there a replica to read?"""
+        return not self._outdated.issuperset(await self._most_current())
+
+    async def discover_regions(self) -> None:
+        """A worker that starts in a region that is cut off hears of the other regions from no one but the replicas
+        there. Ends when a leader is known."""
+        while self._watch.leader_id is None and self._watch.vicinity is None:
+            await asyncio.sleep(self._topology.settings.silent_s)
+            if self._watch.leader_id is None:
+                await self._most_current()
+
+    def _floor_for(self, resource_id: str, is_cut_off: bool) -> int:
+        if is_cut_off:
+            return self._changed.get(resource_id, 0)
+        return self._floor if self._applied_here is None else max(self._floor, self._applied_here())
+
+    async def _replicas(self, is_cut_off: bool) -> list[str]:
+        """Whom to ask, in order."""
+        if is_cut_off:
+            return await self._most_current()
+        now, leader = self._loop.time(), self._watch.leader_id
+        if self._invalidations != self._settled and leader != self._topology.node_id:
+            return []
+        return sorted(
+            self._candidates(),
+            key=lambda id: (
+                self._penalized_until.get(id, 0.0) > now,
+                id != self._topology.node_id,
+                id != leader,
+            ),
+        )
+
+    def _candidates(self) -> list[str]:
+        """Workers spread over the replicas."""
+        me = self._topology.node_id
+        others = sorted(self._topology.replicas_here(), key=lambda id: hash((me, id)))
+        return others if self._applied_here is None else [me, *others]
+
+    def _penalize(self, replica: str) -> None:
+        now = self._loop.time()
+        self._penalized_until = {id: until for id, until in self._penalized_until.items() if until > now}
+        self._penalized_until[replica] = now + _PENALTY_S
+
+    async def _most_current(self) -> list[str]:
+        async with self._ranking:
+            if self._loop.time() - self._ranked[0] > _RANKED_S:
+                ids = self._candidates()
+                self._outdated.clear()
+                found = zip(ids, await asyncio.gather(*map(self._applied_at, ids)), strict=True)
+                applied = {id: index for id, index in found if index is not None}
+                self._ranked = self._loop.time(), sorted(applied, key=lambda id: -applied[id])
+            return self._ranked[1]
+
+    async def _applied_at(self, replica: str) -> int | None:
+        try:
+            encoded = await self._calls.call(replica, wire.STATUS, b"", timeout_s=_STATUS_TIMEOUT_S)
+            status = wire.decoded(encoded, wire.LocalReplicaStatus)
+        except ThaiyyalError:
+            return None
+        if self._watch.vicinity is None:
+            self._topology.add_locations(status.places)
+        if not status.has_current_access_data:
+            self._outdated.add(replica)
+        return status.applied_index
+
+
+def unconfirmed_not_found(missing: NotFound, why: Unavailable) -> Unavailable:
+    """In the place of a replica's "not found" that no leader confirms."""
+    return Unavailable(f"{missing.message} in this region, but it may be in another: {why.message}")

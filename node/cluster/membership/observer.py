@@ -1,0 +1,440 @@
+"""What a node sees of the cluster: members, log, gossip, links and facts put together. Changes nothing.
+
+On the leader it is the whole picture; elsewhere what the own replica and gossip tell.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.cluster.admin import ClusterView, MemberStatus, MemberView, VoteStatus
+from node.cluster.interfaces import (
+    GossipStateSource,
+    MembershipStore,
+    PeerStatusSource,
+    RaftControl,
+    RotationControl,
+    WorkerDirectory,
+)
+from node.cluster.membership.autopilot import (
+    AutopilotMemory,
+    AutopilotSettings,
+    ClusterObservation,
+    VoterCandidate,
+    describe_candidate,
+    losses_survived,
+    majority,
+    working_voters,
+)
+from node.cluster.membership.facts import NodeFactsRegistry
+from node.cluster.membership.quorum_clock import QuorumClock
+from node.cluster.regions import leader_placement, region_autopilot
+from node.cluster.regions.planner import RegionPlanner
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.feature_levels import level_support
+from node.errors import Unavailable
+from node.language.messages import ResourceSize
+from node.language.policies.resources import CPU, amounts_of
+from node.peers.settings import TrafficClass
+from node.sites import MAY_BE_CUT_OFF, NO_SITE, site_of
+from raft.machine import RaftStatus
+
+ELECTION_S: Final = 10.0
+"""An election takes some seconds; a cluster that sees a majority of its voters and has no leader for longer is ill."""
+JOINING_S: Final = 60.0
+"""So long after its admission a node that has not reported is on its way, not lost."""
+CLOCK_SKEW_S: Final = 2.0
+"""A word of a busy node may be a second late; clocks that somebody sets are closer."""
+
+
+class ClusterObserver:
+    """Reads; owns nothing."""
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        cluster_id: str,
+        version: str,
+        coordinator: MembershipStore | None,
+        workers: WorkerDirectory | None,
+        gossip: GossipStateSource,
+        mesh: PeerStatusSource,
+        rotation: RotationControl | None,
+        book: NodeFactsRegistry,
+        clocks: QuorumClock,
+        settings: AutopilotSettings,
+        region_planner: RegionPlanner | None,
+    ) -> None:
+        """`coordinator`, `siting`: None on nodes without a log."""
+        self._region_planner = region_planner
+        self._node_id = node_id
+        self._cluster_id = cluster_id
+        self._version = version
+        self._coordinator = coordinator
+        self._workers = workers
+        self._gossip = gossip
+        self._mesh = mesh
+        self._rotation = rotation
+        self._facts_registry = book
+        self._clocks = clocks
+        self._settings = settings
+        self._log: RaftControl | None = None
+
+    def attach_log(self, log: RaftControl) -> None:
+        """The log is open."""
+        self._log = log
+
+    def _read(self) -> tuple[MembershipStore, RaftStatus]:
+        if self._coordinator is None or self._log is None:
+            raise Unavailable(f"{self._node_id} has no log (yet), so it knows the cluster by its leader only")
+        return self._coordinator, self._log.status()
+
+    # ---- for the autopilot ------------------------------------------------------------------------------------
+
+    def cluster_now(self) -> ClusterObservation:
+        """The autopilot's picture, this node being the leader."""
+        coordinator, status = self._read()
+        members = {member.id: member for member in coordinator.members()}
+        seats = {
+            node_id: self._candidate(node_id, members.get(node_id), status)
+            for node_id in (*status.voters, *status.learners)
+        }
+        for member in members.values():
+            if member.id not in seats and member.role == "voter":
+                seats[member.id] = self._candidate(member.id, member, status)
+        return ClusterObservation(
+            leader_id=self._node_id,
+            commit_index=status.commit_index,
+            seats=tuple(seats[node_id] for node_id in sorted(seats)),
+        )
+
+    def _candidate(self, node_id: str, member: ClusterMember | None, status: RaftStatus) -> VoterCandidate:
+        facts = self._facts_registry.get(node_id)
+        _, last_facts = self._facts_registry.last(node_id)
+        site = site_of(member.labels) if member is not None and member.labels else NO_SITE
+        in_log = node_id in status.voters or node_id in status.learners
+        alive = self._gossip.state_of(node_id) in ("alive", "suspect")
+        if in_log:
+            alive = alive and self._mesh.is_up(node_id, TrafficClass.RAFT)
+        return VoterCandidate(
+            id=node_id,
+            vote="voter" if node_id in status.voters else "learner" if node_id in status.learners else "none",
+            member=member is not None,
+            may_vote=member is not None and member.role == "voter",
+            alive=alive or node_id == self._node_id,
+            draining=member is not None and member.draining,
+            history_complete=facts is not None and facts.history_complete and not facts.storage_full,
+            has_keys=last_facts is not None and last_facts.has_keys,
+            match=status.match.get(node_id, 0),
+            address=member.address if member is not None else "",
+            log_address=status.voters.get(node_id, status.learners.get(node_id, "")),
+            region=site.region,
+            is_witness=site.is_witness,
+            is_full=facts is not None and facts.storage_full,
+            value_awaited_s=(facts.value_awaited_s or 0.0) if facts is not None else 0.0,
+            is_excused=bool(site.region) and self._is_drilled(site.region),
+        )
+
+    def _is_drilled(self, region: str) -> bool:
+        assert self._coordinator is not None
+        drill = self._coordinator.state.regions.drill
+        return drill is not None and drill.region == region
+
+    def regions_now(self, now: ClusterObservation) -> leader_placement.RegionObservation | None:
+        """None: all that may vote are alike."""
+        return (
+            self._region_planner.regions_now(now)
+            if self._region_planner is not None and leader_placement.has_regions(now)
+            else None
+        )
+
+    def successors(self, memory: AutopilotMemory) -> list[str]:
+        """Voters that could lead now, the best first."""
+        _, status = self._read()
+        now = self.cluster_now()
+        if (regions := self.regions_now(now)) is not None:
+            return [
+                seat.id
+                for seat in leader_placement.possible_successors(now, regions, memory)
+                if not seat.is_full
+            ]
+        fit = [
+            seat
+            for seat in now.seats
+            if seat.vote == "voter"
+            and seat.id != self._node_id
+            and seat.member
+            and not seat.draining
+            and memory.health[seat.id].working
+            and not self._is_full(seat.id)
+        ]
+        return [seat.id for seat in sorted(fit, key=lambda seat: (-status.match.get(seat.id, 0), seat.id))]
+
+    def _is_full(self, node_id: str) -> bool:
+        facts = self._facts_registry.get(node_id)
+        return facts is not None and facts.storage_full
+
+    # ---- for people -------------------------------------------------------------------------------------------
+
+    def view(self, memory: AutopilotMemory, next_step: str, at: float) -> ClusterView:
+        """The cluster, on its leader."""
+        now = self.cluster_now()
+        view = self._view(
+            voters_live=working_voters(now, memory),
+            losses_survived=losses_survived(now, memory),
+            next_step=next_step,
+        )
+        if not leader_placement.has_regions(now):
+            return view
+        return replace(view, voters_wanted=region_autopilot.voters_wanted(now, memory, at, self._settings))
+
+    def view_without_leader(self, leaderless_s: float) -> ClusterView:
+        """What this node sees while nobody leads, for `leaderless_s` now."""
+        _, status = self._read()
+        seen = [node_id for node_id in status.voters if self._local_status(node_id) == "up"]
+        needed = majority(len(status.voters)) if status.voters else 1
+        missing = ", ".join(sorted(node_id for node_id in status.voters if node_id not in seen))
+        text = f"no leader for {leaderless_s:.0f} s: {self._node_id} sees {len(seen)} of {len(status.voters)} voters"
+        if not status.voters:
+            text = "this node waits to be added to the log's members; no leader answers"
+        elif len(seen) < needed:
+            text += f", itself included, and {needed} are needed. {self._recovery_advice(missing)}"
+        elif leaderless_s < ELECTION_S:
+            text += ": an election is under way"
+        else:
+            text += (
+                f", and {needed} are enough; still none was elected. Do they reach each other (cluster ports, TCP and "
+                "UDP)? Their logs say why votes are refused"
+            )
+        return self._view(
+            voters_live=len(seen),
+            losses_survived=min(len(seen) - needed, 0),
+            next_step=text,
+            leads=False,
+        )
+
+    def _recovery_advice(self, missing: str) -> str:
+        """To a majority. With regions the others may well have one."""
+        coordinator, _ = self._read()
+        regions = {member.id: site_of(member.labels).region for member in coordinator.members()}
+        here = regions.get(self._node_id, "")
+        if here and self._is_drilled(here):
+            return f"A drill of {here} runs, and ends by itself"
+        caution = f"{MAY_BE_CUT_OFF} " if len(set(regions.values())) > 1 else ""
+        return (
+            f"{caution}Start those again that it does not see ({missing}); if they are lost for ever, see "
+            "`thaiyyal-node recover`; if they have other addresses now, start one with --join HOST:PORT of another"
+        )
+
+    def _view(
+        self, *, voters_live: int, losses_survived: int, next_step: str, leads: bool = True
+    ) -> ClusterView:
+        coordinator, status = self._read()
+        members = coordinator.members()
+        up = {
+            member.id for member in members if (member.up if leads else self._local_status(member.id) == "up")
+        }
+        stats = coordinator.stats()
+        levels = level_support(members)
+        return ClusterView(
+            cluster_id=self._cluster_id,
+            leader_id=self._node_id if leads else None,
+            term=status.term,
+            voters=len(status.voters),
+            voters_live=voters_live,
+            voters_wanted=self._settings.voters,
+            losses_survived=losses_survived,
+            members=len(members),
+            members_up=len(up),
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            executions_live=stats["executions_live"],
+            executions_without_next_step=stats["executions_without_next_step"] if leads else None,
+            tasks_queued=stats["tasks_queued"] if leads else None,
+            tasks_running=stats["tasks_running"] if leads else None,
+            slots=sum(member.slots for member in members if member.id in up),
+            next=next_step,
+            feature_level=coordinator.cluster_level(),
+            feature_level_max=levels.highest,
+            feature_level_held_by=list(levels.held_back_by),
+            trust=self._rotation.explain() if leads and self._rotation is not None else "",
+        )
+
+    def members(self, memory: AutopilotMemory, at: float) -> list[MemberView]:
+        """Every member, on the leader."""
+        coordinator, status = self._read()
+        rtts = self._round_trips()
+        cluster_time = float(coordinator.stats()["cluster_time"])
+        now = self.cluster_now()
+        seats = {seat.id: seat for seat in now.seats}
+        found = []
+        for member in coordinator.members():
+            member_status = self._member_status(member, cluster_time)
+            outlook = (
+                describe_candidate(seats[member.id], memory, at, self._settings)
+                if member.id in memory.health and member.id in seats
+                else ""
+            )
+            if (
+                member.draining
+                and member.id in status.voters
+                and (regions := self.regions_now(now)) is not None
+            ):
+                survival = region_autopilot.describe_drain_impact(now, regions, memory, at, self._settings)
+                outlook = f"{outlook}; {survival}" if survival else outlook
+            running = self._workers.running_of(member.id) if self._workers is not None else 0
+            view = self._member(
+                member,
+                status,
+                member_status=member_status,
+                running=running,
+                rtt_s=rtts.get(member.id),
+                detail=outlook or _DETAILS[member_status],
+            )
+            if member.draining and running and self._workers is not None:
+                view = replace(view, expected_empty=self._workers.empty_at(member.id, member.gone_by))
+            found.append(view)
+        return found
+
+    def members_without_leader(self) -> list[MemberView]:
+        """What this node sees of every member while nobody leads."""
+        coordinator, status = self._read()
+        rtts = self._round_trips()
+        found = []
+        for member in coordinator.members():
+            member_status = self._local_status(member.id)
+            found.append(
+                self._member(
+                    member,
+                    status,
+                    member_status=member_status,
+                    running=None,
+                    rtt_s=rtts.get(member.id),
+                    detail=_DETAILS_WITHOUT_LEADER[member_status],
+                )
+            )
+        return found
+
+    def _local_status(self, node_id: str) -> MemberStatus:
+        """Of this node's own links and gossip: of use while nobody leads."""
+        if node_id == self._node_id:
+            return "up"
+        state = self._gossip.state_of(node_id)
+        if state == "unknown":
+            return "unknown"
+        if state not in ("alive", "suspect"):
+            return "down"
+        return "up" if any(self._mesh.is_up(node_id, cls) for cls in TrafficClass) else "deaf"
+
+    def _member(
+        self,
+        member: ClusterMember,
+        status: RaftStatus,
+        *,
+        member_status: MemberStatus,
+        running: int | None,
+        rtt_s: float | None,
+        detail: str,
+    ) -> MemberView:
+        vote: VoteStatus
+        if member.id == status.leader_id:
+            vote = "leader"
+        elif member.id in status.voters:
+            vote = "voter"
+        elif member.id in status.learners:
+            vote = "learner"
+        else:
+            vote = "standby" if member.role == "voter" else "none"
+        facts = self._facts_registry.get(member.id)
+        if self._is_full(member.id):
+            detail = f"its disk is full; {detail}" if detail else "its disk is full"
+        ahead_s = self._clocks.ahead_s(member.id)
+        if ahead_s is not None and abs(ahead_s) > CLOCK_SKEW_S:
+            off = f"its clock is {abs(ahead_s):.1f} s {'ahead of' if ahead_s > 0 else 'behind'} the voters' clocks"
+            detail = f"{off}; {detail}" if detail else off
+        match = status.match.get(member.id)
+        sandbox_problem = self._workers.why_no_sandbox(member.id) if self._workers is not None else None
+        capacity = self._workers.capacity_of(member.id) if self._workers is not None else None
+        offer, reserved = capacity or (member.offer, None)
+        return MemberView(
+            id=member.id,
+            address=member.address,
+            api_address=member.api_address,
+            role=member.role,
+            vote=vote,
+            status=member_status,
+            gossip="alive" if member.id == self._node_id else self._gossip.state_of(member.id),
+            draining=member.draining,
+            gone_by=member.gone_by,
+            drained=member.draining and running == 0 and vote not in ("leader", "voter"),
+            version=facts.version if facts is not None and facts.version else member.version,
+            slots=member.slots,
+            running=running,
+            queues=member.queues,
+            labels=member.labels,
+            joined_at=member.joined_at,
+            lag_entries=max(0, status.commit_index - match) if match is not None else None,
+            rtt_ms=round(rtt_s * 1000, 3) if rtt_s is not None else None,
+            detail=detail,
+            paused=member.paused is not None,
+            paused_by=member.paused.by if member.paused is not None else "",
+            paused_since=member.paused.since if member.paused is not None else None,
+            paused_reason=member.paused.reason if member.paused is not None else "",
+            claimed_by=member.paused.claimed_by if member.paused is not None else "",
+            clock_ahead_s=round(ahead_s, 3) + 0.0 if ahead_s is not None else None,  # no -0.0
+            has_sandbox=None if sandbox_problem is None else not sandbox_problem,
+            why_no_sandbox=sandbox_problem or "",
+            limits=None if offer is None else "watched" if offer.why_watched else "kernel",
+            why_watched="" if offer is None else offer.why_watched,
+            offered=None if offer is None else _amounts(offer.size),
+            reserved=None if reserved is None else _amounts(reserved),
+            certificate_expires_at=self._rotation.expires_at(member.id)
+            if self._rotation is not None
+            else None,
+        )
+
+    def _member_status(self, member: ClusterMember, cluster_time: float) -> MemberStatus:
+        """The leader's own sight of the task link."""
+        seen = "up" if member.up else "down"
+        if self._workers is not None and self._log is not None and self._log.is_leader:
+            seen = self._workers.status_of(member.id)
+        if seen == "up":
+            return "up"
+        if seen == "joining" or (
+            not member.up
+            and cluster_time - member.joined_at < JOINING_S
+            and self._gossip.state_of(member.id) not in ("dead", "left")
+        ):
+            return "joining"
+        return "deaf" if seen == "deaf" else "down"
+
+    def _round_trips(self) -> dict[str, float]:
+        """The best of each peer's links, in seconds."""
+        found: dict[str, float] = {}
+        for link in self._mesh.links():
+            if link.up and link.rtt_s is not None:
+                found[link.peer] = min(link.rtt_s, found.get(link.peer, link.rtt_s))
+        return found
+
+
+_DETAILS: Final[dict[MemberStatus, str]] = {
+    "up": "",
+    "deaf": "it lives, but its task link does not answer: it gets no work",
+    "down": "it is away: it has not reported to the leader",
+    "joining": "it was admitted and has not reported yet",
+    "unknown": "",
+}
+_DETAILS_WITHOUT_LEADER: Final[dict[MemberStatus, str]] = {
+    "up": "",
+    "deaf": "seen by gossip (UDP), and no link (TCP) to it is up",
+    "down": "not seen from here: gossip has given it up",
+    "joining": "",
+    "unknown": "nothing was heard of it since this node started",
+}
+
+
+def _amounts(size: ResourceSize) -> dict[str, int | float]:
+    return {**amounts_of(size), CPU: size.millicpu / 1000}

@@ -1,0 +1,16 @@
+"""Sealing and opening copy a value several times. With 50 MB in one go a leader would miss its heartbeats."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TypeVar
+
+from node.values.references import CHUNK_BYTES
+
+T = TypeVar("T")
+
+
+async def offload_if_large(size: int, work: Callable[[], T]) -> T:
+    """`work()` on values of `size` bytes: in a thread if they are big, so that the loop has a turn after each copy."""
+    return work() if size <= CHUNK_BYTES else await asyncio.to_thread(work)

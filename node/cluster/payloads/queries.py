@@ -1,0 +1,100 @@
+"""What a node asks the leader in order to seal and open marked values. From feature level 8 on."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.leader.security.classification import (
+    InboundEncryption,
+    check_classification,
+    classification_of,
+    inbound_encryption_for,
+)
+from node.coordinator.leader.security.key_release import ReleasedKeys, release_keys
+from node.coordinator.run import commands
+from node.coordinator.run.lifecycle.classification import classification_for_start
+from node.language.messages import WorkflowClassification
+from node.values.classified_format import KeyScope
+from node.values.fields import Plain
+from thaiyyal.api.workflows.names import VersionPin
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class GetInputClassification(Query[WorkflowClassification | None], frozen=True, tag=1):
+    """Of a workflow, named as a start does. Raises what that would: NotFound, RequestInvalid."""
+
+    method = "engine.marked"
+    asked_by = "any node"
+    tenant: str
+    workflow: Plain | None
+    workflow_id: str
+    version: VersionPin
+
+    async def execute(self, leader: Coordinator) -> WorkflowClassification | None:
+        if self.workflow is not None:
+            compiled = await leader._definitions.compiled(self.workflow)
+            classification = classification_of(
+                leader.state, self.tenant, self.workflow_id or compiled.workflow_id, compiled.control
+            )
+        else:
+            compiled = await leader._compiled_version(
+                leader._version(self.tenant, self.workflow_id, self.version)
+            )
+            classification = classification_for_start(
+                leader.state, self.tenant, self.workflow_id, self.version, compiled.control
+            )
+        if classification is not None:
+            await check_classification(leader, self.tenant, classification)
+        return classification
+
+
+class GetValueClassification(Query[InboundEncryption | None], frozen=True, tag=2):
+    """For a value that is sent to a step of an execution, or to those that take a signal; with neither it stands for a
+    result. None: the execution has nothing marked. Raises NotFound, Conflict."""
+
+    method = "engine.marked"
+    asked_by = "any node"
+    execution_id: str
+    step: str = ""
+    signal: str = ""
+
+    async def execute(self, leader: Coordinator) -> InboundEncryption | None:
+        x, plan = await leader.live_or_ended(self.execution_id)
+        steps = (
+            [self.step]
+            if self.step
+            else leader.signals.receivers(x, plan, self.signal)
+            if self.signal
+            else None
+        )
+        return inbound_encryption_for(leader.state, x, plan, steps)
+
+
+class GetReaderKeys(Query[ReleasedKeys], frozen=True, tag=3):
+    """The keys that whoever asks may have. Asked twice, it is recorded twice."""
+
+    method = "engine.marked"
+    asked_by = "any node"
+    is_near = True
+    tenant: str
+    locks: list[KeyScope]
+    recorded: list[KeyScope]
+
+    async def execute(self, leader: Coordinator) -> ReleasedKeys:
+        return await release_keys(leader, self.tenant, self.locks, set(self.recorded))
+
+
+class RegisterUploads(Mutation[None], frozen=True, tag=221):
+    """See the command."""
+
+    asked_by = "any node"
+    row: Plain
+    names: list[Plain]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(
+            commands.TrackClassifiedUploads(self.row, self.names), size=sum(map(len, self.names))
+        )

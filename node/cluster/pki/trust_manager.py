@@ -1,0 +1,182 @@
+"""Trust in one node, put together: its identity, who signs, whom it follows, and what changes with it.
+
+`TrustParts` is made with the mesh, `run` when the others can be reached. What a new identity means for links and
+gossip is here and nowhere else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from aiohttp import web
+from cryptography import x509
+
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.membership.discovery import PeerDiscovery
+from node.cluster.pki.certificate_signer import CertificateSigner
+from node.cluster.pki.rotation_controller import RotationController
+from node.cluster.pki.trust_follower import TrustFollower
+from node.cluster.pki.trust_wire import TRUST_PATH, TrustBundle, encode
+from node.cluster.rpc.leader_client import LeaderClient
+from node.coordinator.coordinator import Coordinator
+from node.errors import ThaiyyalError
+from node.identity.authority import is_issued_by
+from node.identity.external_pki import OwnPki, watch_pki_files
+from node.identity.identity import NodeIdentity
+from node.identity.manager import IdentityManager
+from node.identity.removed_nodes import RemovedNodeStore
+from node.peers.admission import PeerAdmission
+from node.peers.mesh import Mesh
+from node.peers.rpc import PeerRpc
+
+_RETRY_S: Final = 0.1
+
+
+class TrustManager:
+    """`signing` for joins, `rotating` for operators (None without a replica)."""
+
+    def __init__(
+        self,
+        *,
+        identity_manager: IdentityManager,
+        mesh: Mesh,
+        calls: PeerRpc,
+        watch: LeaderWatch,
+        discovery: PeerDiscovery,
+        coordinator: Coordinator | None,
+        voters: Callable[[], frozenset[str]],
+        witnesses: Callable[[], frozenset[str]] = frozenset,
+        certificate_life_s: float,
+        own_pki: OwnPki | None = None,
+    ) -> None:
+        """Before the mesh listens: from then on nobody gets in of whom this node knows that he was removed."""
+        self._own_pki = own_pki
+        self._identity_manager = identity_manager
+        self._mesh = mesh
+        self._discovery = discovery
+        self._coordinator = coordinator
+        self._refused: set[str] = set()
+        self.signing = CertificateSigner(
+            keeper=identity_manager,
+            calls=calls,
+            watch=watch,
+            members=coordinator.members if coordinator is not None else None,
+            voters=lambda: voters() - witnesses(),
+            **({"trust": coordinator.trust} if coordinator is not None else {}),
+            barrier=coordinator.read_barrier if coordinator is not None else None,
+            life_s=certificate_life_s,
+        )
+        self.rotation: RotationController | None = None
+        if coordinator is not None:
+            self.rotation = RotationController(
+                identity_manager=identity_manager,
+                signing=self.signing,
+                calls=calls,
+                coordinator=coordinator,
+                leads=lambda: coordinator.is_leading,
+                voters=voters,
+                cluster_time=lambda: coordinator.replica.state.now,
+            )
+        clock = asyncio.get_running_loop().time
+        self._admission = PeerAdmission(
+            members=self._members, voters=voters, clock=clock, node_id=identity_manager.identity.node_id
+        )
+        mesh.use_admission(self._admission)
+        self._removed_nodes = RemovedNodeStore(identity_manager.data_dir)
+        self.refuse(self._removed_nodes.ids)
+        if coordinator is not None:
+            self.refuse(coordinator.removed_members())
+        self._follower = TrustFollower(
+            identity_manager=identity_manager,
+            watch=watch,
+            leader_client=LeaderClient(calls, watch, clock=clock),
+            ask=mesh.client.post,
+            addresses=discovery.known_addresses,
+            signing=self.signing,
+            on_removed=self._on_removed,
+        )
+        identity_manager.add_listener(self._identity_changed)
+        mesh.add_route("POST", TRUST_PATH, self._serve_trust_data)
+
+    async def run(self) -> None:
+        """Until cancelled; begins when the log is open."""
+        self._admission.begin()
+        async with asyncio.TaskGroup() as group:
+            if self._coordinator is not None:
+                group.create_task(self._catch_up(self._coordinator), name="trust-catch-up")
+            group.create_task(self._follower.run(), name="trust-follower")
+            if self._own_pki is not None:
+                group.create_task(watch_pki_files(self._own_pki, self._identity_manager), name="own-pki")
+            if self.rotation is not None:
+                group.create_task(self.rotation.run(), name="trust-rotation")
+                group.create_task(self.signing.run(), name="signing")
+
+    def members_changed(self) -> None:
+        """The replica here has other members, or another trust."""
+        if self._coordinator is not None:
+            self.refuse(self._coordinator.removed_members())
+        if self.rotation is not None:
+            self.rotation.changed()
+
+    def refuse(self, removed: Iterable[str]) -> None:
+        """Nobody talks to a node that was removed."""
+        for node_id in removed:
+            if node_id not in self._refused and node_id != self._identity_manager.identity.node_id:
+                self._refused.add(node_id)
+                self._mesh.refuse(node_id)
+                self._discovery.exclude(node_id)
+
+    async def _on_removed(self, removed: list[str]) -> None:
+        """By the leader's word. Raises OSError when it cannot be kept for the next start."""
+        self.refuse(removed)
+        self._open_admission()
+        await self._removed_nodes.add(removed)
+
+    async def _catch_up(self, coordinator: Coordinator) -> None:
+        """Whoever votes hears from the log, whether or not a question reaches the leader."""
+        while not self._admission.is_open:
+            try:
+                await coordinator.read_barrier()
+            except ThaiyyalError:  # no leader yet
+                await asyncio.sleep(_RETRY_S)
+            else:
+                self.members_changed()
+                self._open_admission()
+
+    def _open_admission(self) -> None:
+        if not self._admission.is_open:
+            self._admission.open()
+            self._mesh.redial_now()
+
+    def _members(self) -> frozenset[str]:
+        members = self._coordinator.members() if self._coordinator is not None else []
+        return frozenset(member.id for member in members)
+
+    def _identity_changed(self, before: NodeIdentity, now: NodeIdentity) -> None:
+        self._mesh.client.use_tls(self._identity_manager.client_tls)
+        self._discovery.set_gossip_keys(now.gossip_keys)
+        trusted = (now.ca_cert, *now.also_trusted)
+        if not now.is_external and not {before.ca_cert, *before.also_trusted} <= set(trusted):
+            self._mesh.renew_links(self._is_trusted)
+
+    def _is_trusted(self, der: bytes) -> bool:
+        """By the CAs of this moment: another may have come since the last one went."""
+        identity, certificate = self._identity_manager.identity, x509.load_der_x509_certificate(der)
+        authorities = (identity.ca_cert, *identity.also_trusted)
+        return identity.is_external or any(is_issued_by(certificate, each) for each in authorities)
+
+    async def _serve_trust_data(self, request: web.Request) -> web.Response:
+        """For a node that was away while keys were replaced: it has a certificate, and finds no leader."""
+        if self._mesh.caller_id(request) is None and self._mesh.tls:
+            raise web.HTTPForbidden(text="only members are told")
+        if not self._follower.has_synced:
+            raise web.HTTPServiceUnavailable(text="this node has not heard yet who is a member")
+        identity = self._identity_manager.identity
+        bundle = TrustBundle(
+            revision=0,
+            authorities=[identity.ca_cert, *identity.also_trusted],
+            gossip_keys=list(identity.gossip_keys),
+        )
+        return web.Response(body=encode(bundle), content_type="application/msgpack")

@@ -1,0 +1,173 @@
+"""What the leader gathers for the autopilot of a cluster with regions, and its choice of home."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Final, Protocol
+
+from node.cluster.interfaces import MembershipStore
+from node.cluster.membership.autopilot import AutopilotMemory, AutopilotSettings, ClusterObservation
+from node.cluster.regions import home, leader_placement, resilience_report
+from node.cluster.regions.leader_placement import RegionObservation
+from node.cluster.regions.start_counter import StartCounter
+from node.cluster.regions.voter_placement import SPREAD_VOTERS
+from node.coordinator.run.commands.regions import SetHome
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.errors import ThaiyyalError
+from node.sites import site_of
+
+log = logging.getLogger(__name__)
+
+CHECKS_PER_FETCH: Final = 5
+"""Between two questions to the other regions for their round trips, while the leader has a use for them."""
+
+
+class RegionLatencySource(Protocol):
+    """`node.cluster.distances.Distances`."""
+
+    def to_region(self, region: str) -> float | None: ...
+
+    async def table(self) -> Mapping[str, Mapping[str, float]]: ...
+
+
+class RegionPlanner:
+    """On every node that may lead."""
+
+    def __init__(
+        self,
+        coordinator: MembershipStore,
+        *,
+        distances: RegionLatencySource | None,
+        arrivals: StartCounter | None,
+        settings: AutopilotSettings,
+        clock: Callable[[], float],
+    ) -> None:
+        self._coordinator = coordinator
+        self._distances = distances
+        self._arrivals = arrivals
+        self._settings = settings
+        self._clock = clock
+        self.reset()
+
+    def reset(self) -> None:
+        """This node does not lead."""
+        self._work = home.RegionWorkload()
+        self._table: Mapping[str, Mapping[str, float]] = {}
+        self._fetched_at = -inf
+        self._homeless_since: float | None = None
+
+    def regions_now(self, now: ClusterObservation) -> RegionObservation:
+        """Beside `now`."""
+        rows = self._coordinator.state.regions
+        trips = {region: dict(row) for region, row in self._table.items()}
+        here = leader_placement.leader_of(now).region
+        for region in {seat.region for seat in now.seats} - {here}:
+            took_s = self._distances.to_region(region) if self._distances is not None else None
+            if took_s is not None:
+                trips.setdefault(here, {})[region] = trips.setdefault(region, {})[here] = took_s
+        return RegionObservation(
+            home=self._configured_home(now).region or self._recorded_home(now),
+            drained=frozenset(rows.drained),
+            drill=None if rows.drill is None else rows.drill.region,
+            round_trips_s=trips,
+        )
+
+    def resilience_report(
+        self, now: ClusterObservation, memory: AutopilotMemory, plans: tuple[str, ...]
+    ) -> resilience_report.ResilienceReport:
+        """For people."""
+        regions = {site_of(member.labels).region for member in self._coordinator.members()}
+        fatal = resilience_report.fatal_now(now, memory)
+        named, chosen = self._configured_home(now), self._recorded_home(now)
+        reason = "named by --home" if named.region else "it has most work" if chosen else "none is chosen yet"
+        return resilience_report.ResilienceReport(
+            survives=not fatal,
+            fatal=fatal,
+            missing=resilience_report.describe_shortfall(
+                now, memory, regions=regions, voters=self._settings.voters
+            ),
+            home=named.region or chosen,
+            home_reason=reason,
+            warnings=named.warnings,
+            plans=list(plans),
+        )
+
+    def _recorded_home(self, now: ClusterObservation) -> str:
+        chosen = self._coordinator.state.regions.home.region
+        return chosen if chosen in _eligible_regions(now) else ""
+
+    def _configured_home(self, now: ClusterObservation) -> home.ConfiguredHome:
+        sites = (site_of(member.labels) for member in self._coordinator.members())
+        return home.configured_home(sites, eligible=_eligible_regions(now), chosen=self._recorded_home(now))
+
+    async def measure(self, now: ClusterObservation) -> None:
+        """A leader at home, and not slow, needs only its own round trips: it asks nobody, so the cluster rests."""
+        regions, here = self.regions_now(now), leader_placement.leader_of(now).region
+        is_slow = (
+            self._settings.slow_commit_s < leader_placement.commit_round_trip_s(here, now, regions) < inf
+        )
+        if (
+            self._distances is None
+            or regions.drill is not None
+            or (regions.home in ("", here) and not is_slow)
+        ):
+            self._table = {}
+        elif self._clock() - self._fetched_at >= CHECKS_PER_FETCH * self._settings.interval_s:
+            self._table = await self._distances.table()
+            self._fetched_at = self._clock()
+
+    async def update_home(self, now: ClusterObservation, memory: AutopilotMemory) -> None:
+        """Record which region is home, if that has changed."""
+        rows = self._coordinator.state.regions
+        if rows.drill is not None or self._coordinator.cluster_level() < REGIONS_LEVEL:
+            self._work.skip_hour()
+            return
+        region = self._choose_home(now, memory)
+        if not region or region == rows.home.region:
+            return
+        log_fields = {"event": "cluster.home_chosen", "region": region}
+        try:
+            await self._coordinator.propose(SetHome(region))
+        except ThaiyyalError as error:  # the next look tries again, or the next leader
+            log.info("the home region was not recorded", extra={**log_fields, "reason": error.message})
+            return
+        self._work = home.RegionWorkload()
+        log.info("the home region is chosen", extra=log_fields)
+
+    def _choose_home(self, now: ClusterObservation, memory: AutopilotMemory) -> str:
+        """Empty while there is none: the first waits until the cluster stands, or it would be who has joined first."""
+        at, eligible, chosen = self._clock(), _eligible_regions(now), self._recorded_home(now)
+        members = self._coordinator.members()
+        regions = {member.id: site_of(member.labels).region for member in members}
+        starts = self._arrivals.by_region(regions) if self._arrivals is not None else Counter()
+        slots: Counter[str] = Counter()
+        for member in members:
+            slots[regions[member.id]] += member.slots if member.up else 0
+        if self._coordinator.state.regions.drained or not all(
+            seat.alive for seat in now.seats if seat.vote == "voter"
+        ):
+            self._work.skip_hour()
+        else:
+            self._work.record(at, starts, slots)
+        if named := self._configured_home(now).region:
+            return named
+        if chosen:
+            self._homeless_since = None
+            return self._work.busier_region(chosen, eligible) or chosen
+        if not eligible or any(seat.member and not seat.region for seat in now.seats):
+            return ""  # nodes are still being given their regions
+        self._homeless_since = at if self._homeless_since is None else self._homeless_since
+        is_formed = not resilience_report.fatal_now(now, memory) and memory.voters >= SPREAD_VOTERS
+        if not is_formed and at - self._homeless_since < self._settings.home_after_s:
+            return ""
+        return home.first_home(eligible, starts, slots, leader_placement.leader_of(now).region)
+
+
+def _eligible_regions(now: ClusterObservation) -> frozenset[str]:
+    """Regions that have a name, and a member that may lead."""
+    return frozenset(
+        seat.region for seat in now.seats if seat.may_vote and seat.region and not seat.is_witness
+    )

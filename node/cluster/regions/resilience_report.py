@@ -1,0 +1,176 @@
+"""Whether the loss of any region is survived, and what is missing for that, in words. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+
+from msgspec import Struct
+
+from node.cluster.membership.autopilot import (
+    AutopilotMemory,
+    ClusterObservation,
+    VoterCandidate,
+    is_eligible_voter,
+    majority,
+)
+from node.cluster.regions.survival import RegionVote, fatal_regions
+from node.cluster.regions.voter_placement import NEW_REGION, SuggestedNode
+
+
+class ResilienceReport(Struct, frozen=True, kw_only=True):
+    """What the leader has to say about regions. Each text is a sentence without its full stop."""
+
+    survives: bool  # the loss of any region, by the voters that work at this moment
+    fatal: list[str]  # regions whose loss stops the cluster; "": the nodes that name none
+    missing: list[str]  # why it does not, and what to start; [] when it does
+    home: str  # "": none is chosen yet, and the leader stays where it is
+    home_reason: str
+    warnings: list[str]  # about `--home`
+    plans: list[str]  # what is done when it has been quiet for long enough
+
+
+def region_display_name(region: str) -> str:
+    """In a sentence, which "no region" would turn into its opposite."""
+    return region or "the unnamed region"
+
+
+def join_names(regions: Iterable[str], word: str = "or") -> str:
+    """`a, b or c`"""
+    *first, last = map(region_display_name, regions)
+    return f"{', '.join(first)} {word} {last}" if first else last
+
+
+def start_command(region: str, *, is_witness: bool) -> str:
+    """Of a node that is missing."""
+    place = f" --region {region}" if region else ""
+    return f"thaiyyal-node start --join …{place}" + " --role witness" * is_witness
+
+
+def fatal_now(now: ClusterObservation, memory: AutopilotMemory, *, stopped: str = "") -> list[str]:
+    """`stopped`: as if that node were."""
+    return fatal_regions(
+        RegionVote(seat.region, seat.id != stopped and _works(seat, memory), seat.is_witness)
+        for seat in now.seats
+        if seat.vote == "voter"
+    )
+
+
+def _works(seat: VoterCandidate, memory: AutopilotMemory) -> bool:
+    return seat.member and memory.health[seat.id].working
+
+
+def describe_shortfall(
+    now: ClusterObservation, memory: AutopilotMemory, *, regions: Collection[str], voters: int
+) -> list[str]:
+    """`regions`: of all members, workers too. `voters`: of `--voters`."""
+    if not fatal_now(now, memory):
+        return []
+    if voters == 1:
+        return ["with --voters 1 no loss is survived: start the nodes that may vote without it"]
+    return [*_advice(now, memory, regions), *_single_region_majority_warnings(now)]
+
+
+def _single_region_majority_warnings(now: ClusterObservation) -> list[str]:
+    """Worse than a stop. It goes without saying where all nodes that may vote stand in one region."""
+    votes = Counter(seat.region for seat in now.seats if seat.vote == "voter")
+    if len({seat.region for seat in now.seats if seat.member}) < 2:
+        return []
+    return [
+        f"{region_display_name(region)} alone has a majority of the votes: "
+        "what was acknowledged last may be nowhere else, and "
+        "is gone if that region never returns"
+        for region, count in votes.items()
+        if count >= majority(votes.total())
+    ]
+
+
+def _advice(now: ClusterObservation, memory: AutopilotMemory, regions: Collection[str]) -> list[str]:
+    texts = _nodes_missing([seat for seat in now.seats if is_eligible_voter(seat)], regions)
+    silent = [
+        f"{seat.id} ({region_display_name(seat.region)})"
+        for seat in now.seats
+        if seat.member and seat.vote == "voter" and not _works(seat, memory)
+    ]
+    if silent:
+        does, it = ("does", "it") if len(silent) == 1 else ("do", "them")
+        texts.append(
+            f"of the voters, {join_names(silent, 'and')} {does} not answer or keep up: start {it} again"
+        )
+    if texts:
+        return texts
+    living = [seat for seat in now.seats if is_eligible_voter(seat) and (seat.alive or seat.vote == "voter")]
+    if _nodes_missing(living, regions):
+        down = {seat.region for seat in now.seats if is_eligible_voter(seat) and seat not in living}
+        lacking = down - {seat.region for seat in living if not seat.is_witness} or down
+        return [
+            f"nodes that could vote are down in {join_names(sorted(lacking), 'and')}: start them again, or others in "
+            "their place"
+        ]
+    return ["the nodes are there, and votes are on their way to them: `thaiyyal-node status` says how far"]
+
+
+def _nodes_missing(seats: list[VoterCandidate], regions: Collection[str]) -> list[str]:
+    """What to start, even if all of `seats` voted."""
+    voting = sorted({seat.region for seat in seats})
+    leading = sorted({seat.region for seat in seats if not seat.is_witness})
+    only_workers = sorted(set(regions) - {*voting, ""})
+    witness = start_command(only_workers[0] if len(voting) == 2 and only_workers else "NAME", is_witness=True)
+    if not leading:
+        return [f"no node is left that may lead: {start_command('NAME', is_witness=False)}"]
+    if len(voting) == 1:
+        texts = [
+            f"all nodes that may vote stand in {region_display_name(voting[0])}. It takes one in a second region "
+            f"({start_command('NAME', is_witness=False)}), and a small witness in a third ({witness})"
+        ]
+    elif len(leading) == 1:
+        where = "another region" if len(voting) > 2 else "a third region"
+        texts = [
+            f"only nodes in {region_display_name(leading[0])} can lead, "
+            "and a witness cannot take their place. One node that is no "
+            f"witness in {where} is enough: {start_command('NAME', is_witness=False)}"
+        ]
+    elif len(voting) == 2:
+        texts = [
+            f"with {join_names(voting, 'and')} alone, no placing of voters survives the loss of either. One small "
+            f"witness anywhere else is enough: {witness}"
+        ]
+    else:
+        return []
+    if only_workers:
+        has = "has" if len(only_workers) == 1 else "have"
+        texts.append(
+            f"{join_names(only_workers, 'and')} {has} only nodes that cannot vote: workers, or draining"
+        )
+    return texts
+
+
+def cost_of_stopping(now: ClusterObservation, memory: AutopilotMemory, node_id: str) -> str:
+    """What is no longer survived while that voter is stopped and not replaced; "": nothing."""
+    worse = sorted(set(fatal_now(now, memory, stopped=node_id)) - set(fatal_now(now, memory)))
+    if not worse:
+        return ""
+    return f"without {node_id} the cluster does not survive the loss of {join_names(worse)} until votes are placed anew"
+
+
+def describe_remedy(helpers: Sequence[SuggestedNode], *, cost_of_stopping: str) -> str:
+    """For voters that cannot be changed safely: which node would open a way."""
+    text = "every order of changes would pass a moment in which the loss of one more region stops the cluster"
+    if helpers:
+        first = min(helpers, key=lambda helper: (not helper.is_witness, not helper.region))
+        places = [
+            "a further region" if helper.region == NEW_REGION else helper.region
+            for helper in helpers
+            if helper.is_witness or not first.is_witness
+        ]
+        node = "node, if only a small witness," if first.is_witness else "node"
+        command = start_command(first.region, is_witness=first.is_witness)
+        text += f". One more {node} in {join_names(places)} opens a safe one: {command}"
+    else:
+        text += (
+            ". A node beside the voter that is to go, and a small witness in a further region, open a safe one: "
+            + start_command(NEW_REGION, is_witness=True)
+        )
+    if cost_of_stopping:
+        text += f". A draining voter that is stopped loses its vote at once, but {cost_of_stopping}"
+    return text

@@ -1,0 +1,437 @@
+"""The leader's side of forwarding: what the other nodes ask of the engine here. `forward.py` has the rules and why.
+
+Registered on every node that has a replica; answers while it leads. Starts that arrive in one turn of the loop become
+one call of the coordinator, in a task of this server: a link that breaks takes the waiting away, never the start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from node.caller import acting_as
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.regions.start_counter import StartCounter
+from node.cluster.rpc import wire
+from node.cluster.rpc.deduplication import Deduplicator
+from node.cluster.rpc.event_pages import event_pages
+from node.cluster.rpc.queries import (
+    COMMAND,
+    Mutation,
+    Query,
+    RequestType,
+    execute_linearizable,
+    group_by_method,
+    lazy_decoder,
+    request_decoder,
+)
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest
+from node.errors import (
+    Conflict,
+    NotFound,
+    NotLeader,
+    OutcomeUnknown,
+    Overloaded,
+    RequestInvalid,
+    ThaiyyalError,
+    Unavailable,
+)
+from node.identity.node_roles import role_forbidden_error
+from node.values.classified_inputs import CLASSIFICATION_NEEDED
+from node.values.policy_keys import KEYS_NEEDED
+
+_MANY_SLICE: Final = 8  # reads in one turn of the loop: about a millisecond
+_MANY_BYTES_MAX: Final = 4 * 1024 * 1024  # of their answers together; the rest is asked for one by one
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EngineServerSettings:
+    """Numbers of the leader's side."""
+
+    office_wait_s: float = 2.0
+    """Time that requests wait while a newly elected leader applies its log. The forwarding node then retries them."""
+    keep_s: float = 60.0
+    """Time for which the leader remembers the outcomes of forwarded starts and commands, to deduplicate retries."""
+    kept_max: int = 200_000
+    """Maximum remembered start outcomes, about 250 bytes each: one minute at 3,300 starts per second. The oldest are
+    forgotten."""
+    batch_workflow_bytes_max: int = 32 * 1024
+    """Largest inline workflow whose start is batched. Larger ones are started alone, so that compiling them does not
+    delay others."""
+
+
+class _StartOutcome(msgspec.Struct, gc=False):
+    """Outcome of a start: its execution as it was when it was accepted (or only its id), or an error."""
+
+    id: str = ""
+    view: ExecutionView | None = None
+    deduplicated: bool = False
+    error: ThaiyyalError | None = None
+
+
+_NO_EFFECT: Final = (NotLeader, Unavailable, OutcomeUnknown)
+
+
+class EngineServer:
+    """Answers for one coordinator: questions, and the methods of `wire.py`. `close()` when the node stops."""
+
+    def __init__(
+        self,
+        calls: wire.EngineRpc,
+        coordinator: Coordinator,
+        watch: LeaderWatch,
+        *,
+        node_id: str,
+        request_types: Iterable[RequestType],
+        settings: EngineServerSettings | None = None,
+    ) -> None:
+        self._calls = calls
+        self._coordinator = coordinator
+        self._watch = watch
+        self._node_id = node_id
+        self._settings = settings = settings or EngineServerSettings()
+        self._loop = asyncio.get_running_loop()
+        self._starts: Deduplicator[_StartOutcome] = Deduplicator(
+            keep_s=settings.keep_s, kept_max=settings.kept_max, clock=self._loop.time
+        )
+        self._commands: Deduplicator[bytes | ThaiyyalError] = Deduplicator(
+            keep_s=settings.keep_s, kept_max=settings.kept_max // 20, clock=self._loop.time
+        )
+        self._batch: list[StartRequest] = []
+        self._batch_term = 0
+        self._tasks: dict[asyncio.Task[None], tuple[int, Callable[[], None]]] = {}
+        """-> (the term in which it may have an effect, what to do when it has ended however)."""
+        self.starts_total = 0
+        self.arrivals: StartCounter | None = None
+        watch.add_listener(self._leader_changed)
+        types_by_method = group_by_method(request_types)
+        self._read_command = lazy_decoder(wire.CommandCall[types_by_method.pop(COMMAND)])  # type: ignore[misc]
+        self._readers = {method: request_decoder(kinds) for method, kinds in types_by_method.items()}
+        self._served = {method: self._query_handler(read) for method, read in self._readers.items()}
+        self._served |= self._handlers()
+        for method, handler in self._served.items():
+            calls.serve(method, handler)
+        calls.serve(wire.INDEXED, self._indexed)
+        calls.serve_stream(wire.EVENTS, self._events)
+
+    def _handlers(self) -> dict[str, Callable[[str, bytes], Coroutine[Any, Any, bytes]]]:
+        return {
+            wire.START: self._start,
+            COMMAND: self._command,
+            wire.GET: self._get,
+            wire.MANY: self._many,
+            wire.STATS: self._stats,
+        }
+
+    async def close(self) -> None:
+        """What is being started is left to the log; those who wait for it are told that nobody knows."""
+        tasks = list(self._tasks)
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    def stats(self) -> dict[str, Any]:
+        """Counts for `/v1/status`."""
+        return {
+            "starts_total": self.starts_total,
+            "starts_remembered": len(self._starts),
+            "starts_joined_total": self._starts.joined_total,
+            "commands_joined_total": self._commands.joined_total,
+        }
+
+    # ---- office -----------------------------------------------------------------------------------------------
+
+    def _leader_changed(self, leader_id: str | None, term: int) -> None:
+        """What was begun in another term must not reach the log in this one."""
+        for task, (begun_in, _) in self._tasks.items():
+            if leader_id != self._node_id or term != begun_in:
+                task.cancel()
+
+    async def _check_leadership(self, term: int | None = None) -> None:
+        """Returns while this node leads, in this very `term`; raises NotLeader (nothing was done)."""
+        watch = self._watch
+        if watch.leader_id == self._node_id and not self._coordinator.is_leading:
+            try:
+                async with asyncio.timeout(self._settings.office_wait_s):
+                    await self._coordinator.wait_leading()
+            except TimeoutError:
+                raise NotLeader(
+                    f"{self._node_id} was elected and still reads its log; nothing was accepted"
+                ) from None
+        if not self._coordinator.is_leading or watch.leader_id != self._node_id:
+            raise NotLeader(
+                f"{self._node_id} does not lead (term {watch.term}, leader {watch.leader_id}); nothing was accepted",
+                leader_id=watch.leader_id,
+            )
+        if term is not None and term != watch.term:
+            raise NotLeader(
+                f"{self._node_id} leads term {watch.term}; this was meant for term {term}; nothing was accepted",
+                leader_id=self._node_id,
+            )
+
+    def _spawn(
+        self, work: Coroutine[Any, Any, None], term: int, name: str, after: Callable[[], None]
+    ) -> None:
+        """`after` is called when the task has ended, also when it was cancelled before its first step."""
+        task = self._loop.create_task(work, name=name)
+        self._tasks[task] = (term, after)
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        _, after = self._tasks.pop(task)
+        after()
+        if not task.cancelled():
+            task.result()  # an error here is a bug: the loop's exception handler ends the node
+
+    # ---- starts -----------------------------------------------------------------------------------------------
+
+    async def _start(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decode_start(payload)
+        await self._check_leadership(call.term)
+        if self.arrivals is not None:
+            self.arrivals.count_forwarded(caller, len(call.requests))
+        try:
+            leave = self._coordinator.let_in(call.requests, 0.0 if call.in_doubt else call.wait_s)
+        except Overloaded as error:
+            return wire.encode([wire.StartResponse(None, wire.to_wire(error))] * len(call.requests))
+        try:
+            deadline = self._loop.time() + call.wait_s
+            outcomes = [self._begin(request, call) for request in call.requests]
+            answers = [await self._start_response(await future, call, deadline) for future in outcomes]
+            return wire.encode(answers)
+        finally:
+            leave()
+
+    def _begin(self, request: StartRequest, call: wire.StartCall) -> asyncio.Future[_StartOutcome]:
+        key = request.execution_id
+        known = self._starts.join(key)
+        if known is not None:
+            return known
+        self.starts_total += 1
+        future = self._starts.begin(key)
+        if call.in_doubt:
+            self._spawn_start(self._start_in_doubt(request), [request], call.term)
+        elif request.workflow is not None and len(request.workflow) > self._settings.batch_workflow_bytes_max:
+            self._spawn_start(self._start_all([request]), [request], call.term)
+        else:
+            if self._batch and self._batch_term != call.term:
+                self._flush()
+            if not self._batch:
+                self._loop.call_soon(self._flush)
+            self._batch.append(request)
+            self._batch_term = call.term
+        return future
+
+    def _flush(self) -> None:
+        batch, self._batch = self._batch, []
+        if not batch:
+            return  # flushed before its turn
+        if self._batch_term == self._watch.term:
+            self._spawn_start(self._start_all(batch), batch, self._batch_term)
+            return
+        gone = NotLeader(f"term {self._batch_term} has ended; nothing was accepted")
+        for request in batch:
+            self._starts.forget(request.execution_id, _StartOutcome(error=gone))
+
+    def _spawn_start(self, work: Coroutine[Any, Any, None], requests: list[StartRequest], term: int) -> None:
+        def after() -> None:
+            lost = OutcomeUnknown("this node ceased to lead while it started the execution")
+            for request in requests:
+                if self._starts.is_in_flight(request.execution_id):
+                    self._starts.forget(request.execution_id, _StartOutcome(error=lost))
+
+        self._spawn(work, term, "forward.start", after)
+
+    async def _start_all(self, requests: list[StartRequest]) -> None:
+        results: list[ExecutionView | ThaiyyalError]
+        try:
+            results = await self._coordinator.start(requests)
+        except ThaiyyalError as error:
+            results = [error] * len(requests)
+        for request, result in zip(requests, results, strict=True):
+            self._record_outcome(request.execution_id, result)
+
+    async def _start_in_doubt(self, request: StartRequest) -> None:
+        """It may be in the log of an earlier term: everything of that which can ever count is applied here by now."""
+        try:
+            view = await self._coordinator.get(request.execution_id, stale=True, expects=False)
+        except NotFound:
+            await self._start_all([request])
+        except ThaiyyalError as error:
+            self._record_outcome(request.execution_id, OutcomeUnknown(error.message))
+        else:
+            self._record_outcome(request.execution_id, view)
+
+    def _record_outcome(self, key: str, result: ExecutionView | ThaiyyalError) -> None:
+        if isinstance(result, RequestInvalid) and result.detail_code in (
+            KEYS_NEEDED,
+            CLASSIFICATION_NEEDED,
+            Conflict.code,
+        ):
+            self._starts.forget(
+                key, _StartOutcome(error=result)
+            )  # it comes again, with keys, marks or `known_as`
+        elif isinstance(result, _NO_EFFECT):
+            self._starts.forget(key, _StartOutcome(error=result))
+        elif isinstance(result, ThaiyyalError):
+            self._starts.complete(key, _StartOutcome(error=result))
+        else:
+            outcome = _StartOutcome(result.id, result, result.deduplicated)
+            self._starts.complete(key, outcome, late=_StartOutcome(result.id, None, result.deduplicated))
+
+    async def _start_response(
+        self, outcome: _StartOutcome, call: wire.StartCall, deadline: float
+    ) -> wire.StartResponse:
+        if outcome.error is not None:
+            return wire.StartResponse(None, wire.to_wire(outcome.error))
+        view, waited = outcome.view, True
+        if view is None or (call.wait_s > 0 and view.status not in TERMINAL):
+            try:
+                wait_s = max(deadline - self._loop.time(), 0.0) if call.wait_s > 0 else 0.0
+                view = await self._coordinator.get(outcome.id, wait_s=wait_s, stale=True, expects=False)
+            except Overloaded:  # too many wait: it is started, and that is the answer
+                view = view or await self._coordinator.get(outcome.id, stale=True, expects=False)
+            except _NO_EFFECT:
+                if view is None:
+                    raise
+                waited = False
+        if view.deduplicated != outcome.deduplicated:
+            view = msgspec.structs.replace(view, deduplicated=outcome.deduplicated)
+        return wire.StartResponse(view, None, waited)
+
+    # ---- commands ---------------------------------------------------------------------------------------------
+
+    async def _command(self, caller: str, payload: bytes) -> bytes:
+        call = self._read_command(payload)
+        self._check_sender_role(caller, call.command)
+        await self._check_leadership(call.term)
+        future = self._commands.join(call.operation)
+        if future is None:
+            future = self._commands.begin(call.operation)
+            self._spawn(
+                self._execute_mutation(call),
+                call.term,
+                "forward.command",
+                lambda: self._abandon(call.operation),
+            )
+        outcome = await future
+        if isinstance(outcome, ThaiyyalError):
+            raise outcome
+        return outcome
+
+    async def _execute_mutation(self, call: wire.CommandCall[Any]) -> None:
+        try:
+            outcome = wire.encode(await call.command.execute(self._coordinator, call.in_doubt))
+        except _NO_EFFECT as error:
+            self._commands.forget(call.operation, error)
+        except ThaiyyalError as error:
+            self._commands.complete(call.operation, error)
+        else:
+            (self._commands.complete if call.command.is_remembered else self._commands.forget)(
+                call.operation, outcome
+            )
+
+    def _abandon(self, operation: str) -> None:
+        if self._commands.is_in_flight(operation):
+            text = "this node ceased to lead while it carried out the request"
+            self._commands.forget(operation, OutcomeUnknown(text))
+
+    # ---- reading ----------------------------------------------------------------------------------------------
+
+    def _query_handler(
+        self, read: Callable[[bytes], Query[Any]]
+    ) -> Callable[[str, bytes], Coroutine[Any, Any, bytes]]:
+        async def answer(caller: str, payload: bytes) -> bytes:
+            query = read(payload)
+            self._check_sender_role(caller, query)
+            await self._check_leadership()
+            return wire.encode(await execute_linearizable(query, self._coordinator))
+
+        return answer
+
+    def _check_sender_role(self, caller: str, query: Query[Any] | Mutation[Any]) -> None:
+        """Raises RequestInvalid for a worker that asks what is for voters."""
+        if query.asked_by == "voters" and self._calls.role_of(caller) == "worker":
+            raise role_forbidden_error(self._node_id, type(query).__name__, "worker")
+
+    async def _get(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decode_get(payload)
+        await self._check_leadership()
+        view = await self._coordinator.get(call.execution_id, steps=call.steps, wait_s=call.wait_s)
+        return wire.encode(view)
+
+    async def _many(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decode_many(payload)
+        await self._check_leadership()
+        await self._coordinator.read_barrier()
+        answers: list[bytes | wire.WireError | None] = []
+        bytes_left = _MANY_BYTES_MAX
+        for by, reads in call.reads:
+            for at in range(0, len(reads), _MANY_SLICE):
+                some = reads[at : at + _MANY_SLICE]
+                with acting_as(by):
+                    found = await self._execute_reads(caller, some) if bytes_left > 0 else [None] * len(some)
+                for answer in found:
+                    bytes_left -= len(answer) if type(answer) is bytes else 0
+                    answers.append(answer if bytes_left > 0 else None)
+                await asyncio.sleep(0)
+        return wire.encode(answers)
+
+    async def _execute_reads(self, caller: str, reads: list[tuple[str, bytes]]) -> list[Any]:
+        async def answer(method: str, payload: bytes) -> object:
+            try:
+                if method not in self._readers:
+                    raise RequestInvalid(f"{method[:100]} is no question that this node knows")
+                query = self._readers[method](payload)
+                self._check_sender_role(caller, query)
+                return await query.execute(self._coordinator)
+            except ThaiyyalError as error:
+                return error
+
+        gets = [wire.decode_get(payload) for method, payload in reads if method == wire.GET]
+        views = iter(await self._coordinator.get_many([(each.execution_id, each.steps) for each in gets]))
+        others = iter(await asyncio.gather(*[answer(*each) for each in reads if each[0] != wire.GET]))
+        return [_encode_result(next(views if method == wire.GET else others)) for method, _ in reads]
+
+    async def _events(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
+        """What has been in pages, then what comes, one by one; the empty list at the end of the execution."""
+        call = wire.decode_events(payload)
+        await self._check_leadership()
+        async with contextlib.aclosing(
+            event_pages(self._coordinator, call.execution_id, call.after)
+        ) as pages:
+            async for page in pages:
+                yield wire.encode(page)
+        view = await self._coordinator.get(call.execution_id, stale=True, expects=False)
+        if view.status in TERMINAL:
+            nothing: list[ExecutionEvent] = []
+            yield wire.encode(nothing)
+
+    async def _indexed(self, caller: str, payload: bytes) -> bytes:
+        call = wire.decode_indexed(payload)
+        if call.method not in self._served:
+            raise Unavailable(f"node {self._node_id} does not know {call.method[:100]}; upgrade it")
+        answer, error = b"", None
+        try:
+            answer = await self._served[call.method](caller, call.payload)
+        except (Conflict, NotFound) as refused:  # these tell of the state, too
+            error = wire.to_wire(refused)
+        return wire.encode(wire.IndexedResponse(self._coordinator.replica.applied_index, answer, error))
+
+    async def _stats(self, caller: str, payload: bytes) -> bytes:
+        await self._check_leadership()
+        return wire.encode(self._coordinator.stats())
+
+
+def _encode_result(answer: object) -> bytes | wire.WireError | None:
+    """What another leader may answer is left to the asker's own patience."""
+    if not isinstance(answer, ThaiyyalError):
+        return wire.encode(answer)
+    return None if isinstance(answer, _NO_EFFECT) else wire.to_wire(answer)

@@ -1,0 +1,132 @@
+"""What replicas give to other nodes: plans for their runners, admission of new members, pages of history, and
+what has changed of late."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.pki.certificate_signer import ADMIT, ADMIT_WITNESS, decode_admission, witness_too_early
+from node.coordinator.change_feed import FeedPiece
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.feature_levels import REGIONS_LEVEL, level_support
+from node.coordinator.state.store.history_copy import join_chunks
+from node.errors import ThaiyyalError, Unavailable
+from node.peers.rpc import PeerRpc
+
+PLAN: Final = "plan"
+HISTORY_PAGE: Final = "history.page"
+HISTORY_RECORD: Final = "history.record"
+CHANGES: Final = "history.changes"
+_LEADER_WAIT_S: Final = 5.0
+_CHANGES_WAIT_S: Final = 2.0  # for a voter that is down, or whose link is not up yet
+_CHANGES_BYTES: Final = 64 * 1024
+
+
+class ReplicaCalls:
+    """Answers for one replica, and knows where to ask for what it lacks."""
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        coordinator: Coordinator,
+        calls: PeerRpc,
+        watch: LeaderWatch,
+        voters: Callable[[], frozenset[str]],
+        nearest_first: Callable[[list[str]], list[str]] = list,
+    ) -> None:
+        self._node_id = node_id
+        self._coordinator = coordinator
+        self._calls = calls
+        self._watch = watch
+        self._voters = voters
+        self._nearest_first = nearest_first
+        calls.serve(PLAN, self._on_plan)
+        calls.serve(ADMIT, self._on_admit)
+        calls.serve(ADMIT_WITNESS, self._on_admit_witness)
+        calls.serve(CHANGES, self._on_changes)
+        coordinator.fetch_changes = self._fetch_changes
+        calls.serve_stream(HISTORY_PAGE, coordinator.stream_history_page)
+        calls.serve_stream(HISTORY_RECORD, coordinator.stream_history_record)
+        coordinator.set_history_sources(self._fetch_page, self._fetch_record)
+
+    async def _on_plan(self, caller: str, payload: bytes) -> bytes:
+        return await self._coordinator.fetch_plan(payload)
+
+    async def _on_admit(self, caller: str, payload: bytes) -> bytes:
+        token_hash, member = decode_admission(payload)
+        await self._coordinator.admit(token_hash, member)
+        return b""
+
+    async def _on_admit_witness(self, caller: str, payload: bytes) -> bytes:
+        await self._coordinator.read_barrier()
+        if level_support(self._coordinator.members()).reachable < REGIONS_LEVEL:
+            raise witness_too_early()
+        self._coordinator.check_level(REGIONS_LEVEL)
+        return await self._on_admit(caller, payload)
+
+    async def _on_changes(self, caller: str, payload: bytes) -> bytes:
+        after, up_to = msgspec.msgpack.decode(payload, type=tuple[int, int])
+        replica = self._coordinator.replica
+        return msgspec.msgpack.encode(
+            replica.feed.piece(after, min(up_to, replica.applied_index), _CHANGES_BYTES)
+        )
+
+    # ---- what is missing here ---------------------------------------------------------------------------------
+
+    async def _fetch_page(self, request: bytes) -> bytes:
+        """From the leader; when that is this node, from any other voter whose history is whole."""
+        leader = await self._watch.wait(_LEADER_WAIT_S)
+        if leader != self._node_id:
+            return await join_chunks(self._calls.stream(leader, HISTORY_PAGE, request))
+        others = self._other_voters()
+        if not others:
+            await self._coordinator.give_up_missing_history()
+            raise Unavailable("no other voter is left that could have what is missing in the history here")
+        failure: ThaiyyalError = Unavailable("no other voter could be asked for its history")
+        for voter in others:
+            try:
+                return await join_chunks(self._calls.stream(voter, HISTORY_PAGE, request))
+            except ThaiyyalError as error:
+                failure = error
+        raise failure
+
+    async def _fetch_record(self, execution_id: str) -> bytes | None:
+        """One ended execution, of whichever voter has it. Raises when one that may have it cannot be asked."""
+        failure: ThaiyyalError | None = None
+        for voter in self._other_voters():
+            try:
+                found = await join_chunks(self._calls.stream(voter, HISTORY_RECORD, execution_id.encode()))
+            except ThaiyyalError as error:
+                failure = error
+                continue
+            if found:
+                return found
+        if failure is not None:
+            raise Unavailable(
+                f"this node's history is being copied, and another could not be asked: {failure.message}"
+            )
+        return None
+
+    async def _fetch_changes(self, after: int, up_to: int) -> FeedPiece | None:
+        """A feed begins when its node does: those that have run for longer may have more. One that is down has not."""
+
+        async def fetch_from(voter: str) -> FeedPiece | None:
+            request = msgspec.msgpack.encode((after, up_to))
+            try:
+                response = await self._calls.call(voter, CHANGES, request, timeout_s=_CHANGES_WAIT_S)
+            except ThaiyyalError:
+                return None
+            piece: FeedPiece | None = msgspec.msgpack.decode(response, type=FeedPiece | None)
+            return piece
+
+        pieces = await asyncio.gather(*map(fetch_from, self._other_voters()))
+        return max(filter(None, pieces), key=lambda piece: piece.up_to, default=None)
+
+    def _other_voters(self) -> list[str]:
+        return self._nearest_first(sorted(self._voters() - {self._node_id}))

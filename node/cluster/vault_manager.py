@@ -1,0 +1,403 @@
+"""What this node can open: data keys for the API and the runners, secrets for the tasks that name them.
+
+The rows are replicated (node/coordinator/state/vault.py), sealed under master keys that only the nodes' processes have.
+How a node comes to know them is in vault_rows.py.
+
+A runner gets the data keys of the tenants whose tasks it runs, and of secrets those that the task names; never a master
+key. A tenant gets its first data key with the first thing that is sealed for it; from then on every node seals for it.
+
+The cluster has one secret of its own: what addresses for signals are made with. It is there without a master key too,
+and lies in the state as it is then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec import Struct
+
+from node.caller import acting_as
+from node.cluster.rpc.leader_client import LeaderClient
+from node.cluster.vault_rows import RpcRegistrar, VaultPutRequest, VaultRows
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.resources.vault import UNENCRYPTED_KINDS, RowKind, VaultRow
+from node.errors import Conflict, RequestInvalid, Unavailable
+from node.identity.master_keys import ID_BYTES, MasterKeyInvalid, MasterKeys
+from node.values import signed_links
+from node.values.encryption import KEY_BYTES, KEY_ID_BYTES, SALT_BYTES, DataKey, TenantEncryptor, TenantKeys
+
+HAS_MASTERS: Final = "vault.has_masters"  # of the leader
+SECRET_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,99}")
+SECRET_CHARS_MIN: Final = 6
+"""A shorter one could not be told from ordinary text, and is guessed quickly."""
+SECRET_BYTES_MAX: Final = 64 * 1024
+_KEY_IDS: Final = 0xFF000000  # what begins higher is marked (node/values/marked.py)
+_STALE_S: Final = 5.0
+"""A node without a replica looks again after so long whether a tenant's values are sealed."""
+
+_CLASS_KEY: Final[tuple[RowKind, str]] = ("classes", "key")
+_LINK_KEY: Final = "key of links"
+"""A secret of no tenant. One that is not sealed is as long as the key."""
+
+
+class SecretView(Struct, frozen=True):
+    """What anybody may know of a secret."""
+
+    name: str
+    created_at: float
+    changed_at: float
+    place: str | None = None  # of one that is linked
+
+
+class EncryptionOverview(Struct, frozen=True):
+    """Master keys by id: those of this node, the current one first; rows of the cluster under each; data keys of each
+    tenant."""
+
+    encrypts: bool
+    current: str
+    masters: list[str]
+    in_use: dict[str, int]
+    tenants: dict[str, int]
+
+
+class KeyMissing(Unavailable):
+    """What is sealed cannot be opened here: this node has no master key, or not the right one. Another may have it."""
+
+    code = "key_missing"
+
+
+@dataclass(slots=True)
+class _UnwrappedKeys:
+    """The data keys of a tenant as they were at some revision of its rows."""
+
+    revision: tuple[int, int]
+    rows: list[tuple[VaultRow, str]]
+    keys: TenantKeys
+    encryptor: TenantEncryptor
+
+
+class VaultManager(VaultRows):
+    """One for each node. Methods that are no coroutines are quick: they ask nobody."""
+
+    def __init__(
+        self,
+        *,
+        calls: RpcRegistrar,
+        leader_client: LeaderClient,
+        coordinator: Coordinator | None,
+        masters: MasterKeys | None,
+        encrypts: bool = False,
+        is_witness: bool = False,
+        rng: random.Random | None = None,
+    ) -> None:
+        """`encrypts`: seal the values of tenants that have no data key yet, too. `is_witness`: to have no master key is
+        no mistake here."""
+        super().__init__(calls, leader_client, coordinator)
+        self._masters = masters
+        self.has_masters: Final = masters is not None
+        self.encrypts = encrypts
+        self._rng = rng or random.SystemRandom()
+        self._keys: dict[str, _UnwrappedKeys] = {}
+        self._class_keys: dict[str, bytes] = {}
+        self._creation_locks: dict[str, asyncio.Lock] = {}
+        self._is_keyless_witness = is_witness and masters is None
+        self._no_master = _AT_WITNESS if is_witness else _NO_MASTER
+        self._leader_has_masters = False, float("-inf")  # and when it has said so
+        if coordinator is not None:
+            calls.serve(HAS_MASTERS, self._on_has_masters)
+
+    # ---- data keys --------------------------------------------------------------------------------------------
+
+    def keys(self, tenant: str) -> TenantKeys | None:
+        """The data keys of a tenant, the same object until they change; None: nothing is sealed for it.
+
+        Raises KeyMissing.
+        """
+        found = self._unwrapped_keys(tenant)
+        return None if found is None else found.keys
+
+    def encryptor(self, tenant: str) -> TenantEncryptor | None:
+        """To seal and open in this process; None: nothing is sealed for the tenant. Raises KeyMissing."""
+        found = self._unwrapped_keys(tenant)
+        return None if found is None else found.encryptor
+
+    def _unwrapped_keys(self, tenant: str) -> _UnwrappedKeys | None:
+        """Looked for anew only when something of the tenant may have changed: this is asked for each task."""
+        rows = self._known(tenant)[1]
+        if not rows or (len(rows) == 1 and _CLASS_KEY in rows):
+            return None
+        known = self._keys.get(tenant)
+        revision = self._revision(tenant)
+        if known is not None and known.revision == revision:
+            return known
+        named = sorted(
+            [(row, name) for (kind, name), row in rows.items() if kind == "key"],
+            key=lambda item: (item[0].created_at, item[1]),
+        )
+        if not named:
+            return None
+        if known is not None and known.rows == named:
+            known.revision = revision
+            return known
+        keys = [
+            DataKey(bytes.fromhex(name), self._unwrap(tenant, "key", name, row.value)) for row, name in named
+        ]
+        tenant_keys = TenantKeys(tenant, keys, keys[-1].id)
+        encryptor = tenant_keys.encryptor(self._rng.randbytes(SALT_BYTES))
+        found = self._keys[tenant] = _UnwrappedKeys(revision, named, tenant_keys, encryptor)
+        return found
+
+    async def encryptor_for_new(self, tenant: str) -> TenantEncryptor | None:
+        """As `sealer`, for what is about to enter the cluster: with `encrypts` the tenant gets its first key."""
+        if self._is_keyless_witness and await self._others_have_masters():
+            raise KeyMissing(self._no_master)
+        if self._coordinator is None or self._leader_client.is_standby():
+            now = asyncio.get_running_loop().time()
+            if now - self._fetched_at.get(tenant, float("-inf")) > _STALE_S:
+                await self.catch_up(tenant)
+        encryptor = self.encryptor(tenant)
+        if encryptor is not None or not self.encrypts:
+            return encryptor
+        async with self._creation_locks.setdefault(tenant, asyncio.Lock()):
+            await self.catch_up(tenant)
+            if self.encryptor(tenant) is None:
+                await self.new_data_key(tenant)
+            return self.encryptor(tenant)
+
+    async def _others_have_masters(self) -> bool:
+        """Then a witness without them takes no value: it could let into the log in plain what others would seal."""
+        has, checked_at = self._leader_has_masters
+        now = asyncio.get_running_loop().time()
+        if now - checked_at > _STALE_S:
+            has = await self._call_leader(HAS_MASTERS, b"") == b"yes"
+            self._leader_has_masters = has, now
+        return has
+
+    async def _on_has_masters(self, caller: str, payload: bytes) -> bytes:
+        self._leading()
+        return b"yes" if self.has_masters else b"no"
+
+    async def new_data_key(self, tenant: str) -> str:
+        """From here on the tenant's values are sealed under a new key; the older ones stay, to open with. Its id."""
+        first = self.keys(tenant) is None
+        # of two nodes that make the first key of a tenant at once, one must win: it marks what is compared
+        name = "00" * KEY_ID_BYTES if first else f"{self._rng.randrange(1, _KEY_IDS):08x}"
+        value = self._wrap(tenant, "key", name, self._rng.randbytes(KEY_BYTES))
+        try:
+            await self._put(VaultPutRequest(tenant, "key", name, value, b""))
+        except Conflict:
+            if not first:
+                raise
+        await self.catch_up(tenant)
+        return name
+
+    # ---- the key of classes -----------------------------------------------------------------------------------
+
+    def has_class_key(self, tenant: str) -> bool:
+        """Has the tenant ever marked something, as far as is known here?"""
+        return tenant in self._class_keys or _CLASS_KEY in self._known(tenant)[1]
+
+    def class_key(self, tenant: str) -> bytes | None:
+        """What every marked value of the tenant needs; None: it has none. Raises KeyMissing."""
+        if tenant not in self._class_keys:  # it never changes
+            row = self._known(tenant)[1].get(_CLASS_KEY)
+            if row is None:
+                return None
+            self._class_keys[tenant] = self._unwrap(tenant, *_CLASS_KEY, row.value)
+        return self._class_keys[tenant]
+
+    async def ready_class_key(self, tenant: str) -> bytes:
+        """The same, made if there is none; the cluster has feature level 8. Raises RequestInvalid without a master
+        key, KeyMissing, Unavailable."""
+        while (key := self.class_key(tenant)) is None:
+            with acting_as(None):  # whoever is served now has not asked for it
+                await self.catch_up(tenant)
+                if self.has_class_key(tenant):
+                    continue
+                if self._masters is None:
+                    text = f"what has a `class` or a `subject` is sealed, and {self._no_master}"
+                    raise RequestInvalid(text, code="master_key_needed", status=409)
+                value = self._wrap(tenant, *_CLASS_KEY, self._rng.randbytes(KEY_BYTES))
+                with contextlib.suppress(Conflict):  # another node was faster
+                    await self._put(VaultPutRequest(tenant, *_CLASS_KEY, value, b""))
+        return key
+
+    # ---- secrets ----------------------------------------------------------------------------------------------
+
+    async def set_secret(self, tenant: str, name: str, value: str) -> None:
+        """Durable when it returns. Raises RequestInvalid, Overloaded, KeyMissing."""
+        check_secret_name(name)
+        data = value.encode("utf-8", "surrogatepass")
+        if len(value) < SECRET_CHARS_MIN:
+            text = f"a secret has {SECRET_CHARS_MIN} characters or more: a shorter one could not be kept out of results"
+            raise RequestInvalid(text, code="secret_too_short")
+        if len(data) > SECRET_BYTES_MAX:
+            text = f"the secret has {len(data)} bytes (limit {SECRET_BYTES_MAX})"
+            raise RequestInvalid(text, code="secret_too_long")
+        await self._put(
+            VaultPutRequest(tenant, "secret", name, self._wrap(tenant, "secret", name, data), None)
+        )
+
+    async def delete_secret(self, tenant: str, name: str) -> None:
+        """Raises NotFound."""
+        await self._delete(tenant, name)
+
+    async def list_secrets(self, tenant: str) -> list[SecretView]:
+        """By name."""
+        await self.catch_up(tenant)
+        rows, links = self._known(tenant)[1], self.links(tenant)
+        return [
+            SecretView(name, row.created_at, row.changed_at, links.get(name))
+            for (kind, name), row in sorted(rows.items(), key=lambda each: each[0][1])
+            if kind in ("secret", "link")
+        ]
+
+    def secrets(self, tenant: str, names: Iterable[str]) -> dict[str, str]:
+        """Those of these that there are. Raises KeyMissing."""
+        rows = self._known(tenant)[1]
+        found = {name: rows.get(("secret", name)) for name in names}
+        return {
+            name: self._unwrap(tenant, "secret", name, row.value).decode("utf-8", "surrogatepass")
+            for name, row in found.items()
+            if row is not None
+        }
+
+    # ---- connections ------------------------------------------------------------------------------------------
+
+    def encrypt_credentials(self, tenant: str, name: str, value: bytes) -> bytes:
+        """The secret fields of a connection, as its row has them. Raises RequestInvalid without a master key."""
+        if self._masters is None:
+            text = f"the secret fields of a connection are sealed, and {self._no_master}"
+            raise RequestInvalid(text, code="master_key_needed", status=409)
+        return self._wrap(tenant, "credentials", name, value)
+
+    def decrypt_credentials(self, tenant: str, name: str, encrypted: bytes) -> bytes:
+        """Raises KeyMissing."""
+        return self._unwrap(tenant, "credentials", name, encrypted)
+
+    # ---- links ------------------------------------------------------------------------------------------------
+
+    def link_key(self) -> bytes | None:
+        """What addresses for signals are made with, as far as is known here; None: there is none. Raises KeyMissing."""
+        row = self._known(CLUSTER)[1].get(("secret", _LINK_KEY))
+        return None if row is None else self._unwrap(CLUSTER, "secret", _LINK_KEY, row.value)
+
+    async def ready_link_key(self) -> None:
+        """Returns when there is one, and it is known here. Raises KeyMissing, Unavailable."""
+        if self.link_key() is None:
+            with acting_as(None):  # whoever is served now has not asked for it
+                await self.catch_up(CLUSTER)
+                if self.link_key() is None:
+                    with contextlib.suppress(Conflict):  # another node was faster
+                        await self._put_link_key(b"")
+
+    async def new_link_key(self) -> None:
+        """From here on; addresses that were made before lead nowhere. Raises Conflict, KeyMissing, Unavailable."""
+        await self.catch_up(CLUSTER)
+        row = self._known(CLUSTER)[1].get(("secret", _LINK_KEY))
+        await self._put_link_key(b"" if row is None else row.value)
+
+    async def _put_link_key(self, instead_of: bytes) -> None:
+        value = self._rng.randbytes(signed_links.KEY_BYTES)
+        if self._masters is not None:
+            value = self._wrap(CLUSTER, "secret", _LINK_KEY, value)
+        await self._put(VaultPutRequest(CLUSTER, "secret", _LINK_KEY, value, instead_of))
+
+    # ---- master keys ------------------------------------------------------------------------------------------
+
+    def _wrap(self, tenant: str, kind: RowKind, name: str, value: bytes) -> bytes:
+        if self._masters is None:
+            raise KeyMissing(self._no_master)
+        return self._masters.wrap(f"{kind}/{name}/{tenant}", value, self._rng.randbytes(12))
+
+    def _unwrap(self, tenant: str, kind: RowKind, name: str, value: bytes) -> bytes:
+        if _is_plain(tenant, value):
+            return value
+        if self._masters is None:
+            raise KeyMissing(self._no_master)
+        try:
+            return self._masters.unwrap(f"{kind}/{name}/{tenant}", value)
+        except MasterKeyInvalid as error:
+            raise KeyMissing(f"the {kind} {name} of tenant {tenant} cannot be opened: {error}") from None
+
+    def problem(self) -> str:
+        """Why this node cannot open what its replica has; "" when it can."""
+        if self._coordinator is None:
+            return ""
+        vault = self._coordinator.replica.state.vault
+        for tenant in vault.tenants():
+            for (kind, name), row in vault.of_tenant(tenant).items():
+                if kind in UNENCRYPTED_KINDS:
+                    continue
+                try:
+                    self._unwrap(tenant, kind, name, row.value)  # type: ignore[arg-type]
+                except KeyMissing as error:
+                    return error.message
+        return ""
+
+    async def overview(self) -> EncryptionOverview:
+        """Which master keys there are here, and which the cluster's rows need."""
+        in_use: dict[str, int] = {}
+        tenants: dict[str, int] = {}
+        for tenant in await self._tenants():
+            await self.catch_up(tenant)
+            for (kind, _), row in self._known(tenant)[1].items():
+                if kind in UNENCRYPTED_KINDS or _is_plain(tenant, row.value):
+                    continue
+                id = row.value[:ID_BYTES].hex()
+                in_use[id] = in_use.get(id, 0) + 1
+                if kind == "key":
+                    tenants[tenant] = tenants.get(tenant, 0) + 1
+        masters = self._masters.ids() if self._masters is not None else []
+        return EncryptionOverview(self.encrypts, masters[0] if masters else "", masters, in_use, tenants)
+
+    async def rewrap(self) -> int:
+        """Seal everything that is kept anew under the current master key. How much was.
+
+        One row after the other: broken off, it goes on where it was when it is called again.
+        """
+        if self._masters is None:
+            raise KeyMissing(self._no_master)
+        done = 0
+        for tenant in await self._tenants():
+            await self.catch_up(tenant)
+            for (kind, name), row in list(self._known(tenant)[1].items()):
+                if kind in UNENCRYPTED_KINDS or self._masters.is_current(row.value):
+                    continue
+                value = self._unwrap(tenant, kind, name, row.value)  # type: ignore[arg-type]
+                again = self._wrap(tenant, kind, name, value)  # type: ignore[arg-type]
+                try:
+                    await self._put(VaultPutRequest(tenant, kind, name, again, row.value))  # type: ignore[arg-type]
+                except Conflict:
+                    continue  # changed, or rewrapped by another, meanwhile: under a key that is as new
+                done += 1
+        return done
+
+
+def check_secret_name(name: str) -> None:
+    """Raises RequestInvalid."""
+    if not SECRET_NAME.fullmatch(name):
+        text = "the name of a secret is 1 to 100 letters, digits and _, and does not begin with a digit"
+        raise RequestInvalid(text, code="secret_name_invalid")
+
+
+def _is_plain(tenant: str, value: bytes) -> bool:
+    """Is it the key of links, made where there was no master key?"""
+    return tenant == CLUSTER and len(value) == signed_links.KEY_BYTES
+
+
+_AT_WITNESS: Final = (
+    "this node is a witness without the master key, so it neither takes nor shows what may be sealed: ask another node "
+    "(`thaiyyal-node members` shows them)"
+)
+_NO_MASTER: Final = (
+    "this node has no master key: make one with `thaiyyal-node encryption new-key > FILE`, give the same to every "
+    "node, and start them with --master-key-file FILE"
+)

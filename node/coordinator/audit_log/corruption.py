@@ -1,0 +1,29 @@
+"""What a reader says of rows in history.db that are not what the cluster has written."""
+
+from __future__ import annotations
+
+import logging
+
+import msgspec
+
+from node.coordinator.state.audit.audit_records import AuditRecord, record_of
+from node.errors import Conflict
+
+log = logging.getLogger(__name__)
+
+
+def report_corruption(what: str) -> Conflict:
+    """The error, after a line in the node's log."""
+    log.error("what is kept here was changed", extra={"event": "audit.changed_on_disk", "what": what})
+    return Conflict(
+        f"{what}: history.db was changed or damaged on the disk of a node, and nothing is signed. Restore a backup "
+        "beside this cluster and compare, then replace the node"
+    )
+
+
+def decode_audit_row(row: bytes) -> AuditRecord:
+    """Raises Conflict."""
+    try:
+        return record_of(row)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        raise report_corruption("a record of the audit log cannot be read") from None

@@ -1,0 +1,94 @@
+"""The records of sealed segments: from this node's disk, else from another voter, else from an archive."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeVar
+
+from node.coordinator.audit_log.files import SegmentFiles
+from node.coordinator.audit_log.index import SegmentDamaged
+from node.coordinator.audit_log.segment_copy import SegmentCopy, SegmentSource
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.errors import ThaiyyalError, Unavailable
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+_OPEN_MAX: Final = 32  # indexes in memory, some 100 kB each
+
+
+class SegmentUnreadable(Unavailable):
+    """No copy of a segment could be read."""
+
+
+class SegmentLost(SegmentUnreadable):
+    """All who could have a segment were asked, and none has it sound."""
+
+
+class FinalizedSegments:
+    """Of one replica."""
+
+    def __init__(self, files: SegmentFiles) -> None:
+        self.files = files
+        self.other_sources: Callable[[AuditSegment], Sequence[SegmentSource]] = lambda segment: ()
+        """Who else may have a segment, the nearest first."""
+        self._open: dict[str, SegmentCopy] = {}
+        self._logged_errors: dict[str, str] = {}
+
+    async def use(
+        self, segment: AuditSegment, work: Callable[[SegmentCopy], Awaitable[T]], *, here: bool = True
+    ) -> T:
+        """With the first copy that serves. `here` False: not with this node's. Raises Unread."""
+        known = self._open.pop(segment.name, None)
+        if here and known is not None and (known.source is self.files or not self.files.has(segment)):
+            try:
+                return await self._run_and_cache(known, work)
+            except (SegmentDamaged, ThaiyyalError, OSError):
+                pass  # it is opened anew, and the error told then
+        troubles: list[str] = []
+        is_known = True
+        for source in [*([self.files] if here else []), *self.other_sources(segment)]:
+            try:
+                if (copy := await SegmentCopy.at(source, segment)) is not None:
+                    return await self._run_and_cache(copy, work)
+            except SegmentDamaged as error:
+                troubles.append(f"{source.where}: {error}")
+                self._report_damage(source, segment, str(error))
+            except (ThaiyyalError, OSError) as error:
+                troubles.append(f"{source.where} cannot be asked")  # why is nothing for a tenant
+                self._log_error(source, str(error))
+                is_known = False
+        what = f"records {segment.first} to {segment.last} of the audit log (segment {segment.number})"
+        why = "; ".join(troubles) or (
+            "its archive has it no more, or is not mounted" if segment.archive else "no voter has it"
+        )
+        raise (SegmentLost if is_known else SegmentUnreadable)(f"{what} cannot be read: {why}")
+
+    async def _run_and_cache(self, copy: SegmentCopy, work: Callable[[SegmentCopy], Awaitable[T]]) -> T:
+        result = await work(copy)
+        self._open[copy.segment.name] = copy
+        if len(self._open) > _OPEN_MAX:
+            del self._open[next(iter(self._open))]
+        return result
+
+    def _log_error(self, source: SegmentSource, error: str) -> None:
+        if self._logged_errors.get(source.where) != error:
+            self._logged_errors[source.where] = error
+            log.warning(
+                "a segment of the audit log cannot be read at one place",
+                extra={"event": "audit.unread", "where": source.where, "error": error},
+            )
+
+    def _report_damage(self, source: SegmentSource, segment: AuditSegment, what: str) -> None:
+        if source is self.files:
+            self.files.damaged.add(segment.name)
+        log.error(
+            "a copy of a segment of the audit log was changed or damaged",
+            extra={
+                "event": "audit.changed_on_disk",
+                "segment": segment.number,
+                "what": f"{source.where}: {what}",
+            },
+        )

@@ -1,0 +1,128 @@
+"""Records become the files of a segment. That takes 10 µs of Python for each, so all but small segments are made by a
+process of low priority, which lives as long as that takes: the loop only hands the blocks over."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from typing import BinaryIO, Final
+
+from node.coordinator.audit_log import segmenter
+from node.coordinator.audit_log.files import SegmentFiles
+from node.coordinator.audit_log.index import BLOCK_RECORDS, SegmentDamaged
+from node.coordinator.audit_log.segmenter import Segmenter, SegmenterRequest, SegmenterResponse
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.errors import Unavailable
+from node.worker.settings import helper_process_environment
+
+log = logging.getLogger(__name__)
+
+IN_THREAD_RECORDS_MAX: Final = 2 * BLOCK_RECORDS
+"""Records that a thread packs: the start of a process would take as long."""
+START_S_MAX: Final = 30.0
+RESPONSE_S_MAX: Final = 120.0
+"""For a block, which is 40 ms of work."""
+
+_Handler = Callable[[SegmenterRequest], SegmenterResponse]
+
+
+@contextlib.asynccontextmanager
+async def write_segment(
+    files: SegmentFiles, before: AuditSegment, count: int, blocks: AsyncIterator[list[bytes]]
+) -> AsyncIterator[AuditSegment]:
+    """The segment behind `before`, of `count` records that come a block at a time. Its files are kept if the `with`
+    ends well. Raises Damaged, Unavailable, OSError."""
+    with files.drafts() as drafts:
+        async with _segmenter(count) as handler:
+            async for texts in blocks:
+                await _write(
+                    handler, SegmenterRequest(before, count, b"\n".join([*texts, b""])), drafts.records
+                )
+            segment = await _write(handler, SegmenterRequest(before, count), drafts.index)
+        assert segment is not None
+        yield segment
+        await files.store(segment, drafts)
+
+
+async def _write(handler: _Handler, request: SegmenterRequest, file: BinaryIO) -> AuditSegment | None:
+    response = await _run_with_timeout(partial(handler, request), RESPONSE_S_MAX)
+    if response.damage:
+        raise SegmentDamaged(response.damage)
+    await asyncio.to_thread(file.write, response.data)
+    return response.segment
+
+
+async def _run_with_timeout(work: Callable[[], SegmenterResponse], seconds: float) -> SegmenterResponse:
+    try:
+        async with asyncio.timeout(seconds):
+            return await asyncio.to_thread(work)
+    except TimeoutError:
+        raise Unavailable(f"what packs the records has not answered for {seconds:g} s") from None
+
+
+@contextlib.asynccontextmanager
+async def _segmenter(count: int) -> AsyncIterator[_Handler]:
+    """Where no process starts, a thread does it all the same: rows that are never sealed would be cut off at last."""
+    async with contextlib.AsyncExitStack() as ending:
+        handler: _Handler = Segmenter().handle
+        try:
+            if count > IN_THREAD_RECORDS_MAX:
+                process = _Process()
+                ending.push_async_callback(process.end)
+                await _run_with_timeout(process.call, START_S_MAX)
+                handler = process.call
+        except (OSError, Unavailable) as error:
+            log.warning(
+                "no process starts to pack the audit log; the node does it, and is slower meanwhile",
+                extra={"event": "audit.packed_here", "error": str(error)},
+            )
+        yield handler
+
+
+class _Process:
+    """One of `segmenting.py`."""
+
+    def __init__(self) -> None:
+        """Raises OSError."""
+        ours, theirs = os.pipe()
+        self._responses = open(ours, "rb")  # noqa: SIM115 - until `end`
+        try:
+            self._process = subprocess.Popen(  # noqa: S603 - our own module; uvloop would fork all our memory
+                [sys.executable, "-P", "-m", segmenter.__name__, str(theirs)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                pass_fds=[theirs],
+                env=helper_process_environment(),
+                process_group=0,  # no Ctrl-C; in a session of its own Linux would not let it give way to us
+            )
+        except OSError:
+            self._responses.close()
+            raise
+        finally:
+            os.close(theirs)
+
+    def call(self, request: SegmenterRequest | None = None) -> SegmenterResponse:
+        """Blocks. Raises Unavailable."""
+        assert self._process.stdin is not None
+        try:
+            if request is not None:
+                segmenter.send(self._process.stdin, request)
+            return segmenter.receive(self._responses, SegmenterResponse)
+        except BrokenPipeError:
+            status = self._process.wait()
+            raise Unavailable(f"the process that packs the records has ended with status {status}") from None
+
+    async def end(self) -> None:
+        """Also in the middle of an answer."""
+        self._process.kill()
+        await asyncio.shield(asyncio.to_thread(self._reap))
+
+    def _reap(self) -> None:
+        with contextlib.suppress(BrokenPipeError), self._responses, self._process:
+            pass

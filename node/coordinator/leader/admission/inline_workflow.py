@@ -1,0 +1,73 @@
+"""What a workflow is taken for that comes with its start. Its steps have the rights of a registered one only where
+whoever starts it could have had them anyway: by starting that one, or by registering this one in its place."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from node.authorization.evaluator import INLINE_WORKFLOW, PolicyResource
+from node.authorization.permissions import Permission
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.engine import DRAFT_SUFFIX, DRAFT_VERSION, INLINE_SUFFIX, StartRequest
+from node.tenants import key_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+def inline_workflow_identity(
+    coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition
+) -> tuple[str, int | None]:
+    """(workflow id, version) of its execution. Without a version it is `inline` to the rules about steps."""
+    state, tenant, own = coordinator.replica.state, request.tenant, compiled.workflow_id
+    if state.rights.texts and coordinator.leader.dispatcher.sandbox_rules.actions(state.rights, tenant):
+        found = _registered_identity(coordinator, request, compiled)
+        if found is not None:
+            return found
+    if not own:
+        return own, None
+    has_rules = request.by is not None and request.by.asks
+    if own.endswith(DRAFT_SUFFIX) or (has_rules and coordinator.authorizer.mentions_workflow(tenant, own)):
+        return own + INLINE_SUFFIX, None
+    if key_of(tenant, own) not in state.workflows:
+        return own, None
+    version = _version_of(coordinator, tenant, own, compiled.plan)
+    return (own + INLINE_SUFFIX, None) if version is None else (own, version)
+
+
+def _registered_identity(
+    coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition
+) -> tuple[str, int] | None:
+    """Where rules speak of steps: the version that it is word for word, or the workflow that it is a draft of."""
+    tenant, draft_of = request.tenant, request.draft_of
+    id = draft_of or compiled.workflow_id
+    version = _version_of(coordinator, tenant, id, compiled.plan)
+    if version is not None and _may_without_approval(coordinator, request, Permission.START, id):
+        return id, version
+    if draft_of in ("", INLINE_WORKFLOW.name):
+        return None
+    if all(
+        _may_without_approval(coordinator, request, each, draft_of)
+        for each in (Permission.WRITE, Permission.START)
+    ):
+        return draft_of + DRAFT_SUFFIX, DRAFT_VERSION
+    return None
+
+
+def _may_without_approval(
+    coordinator: Coordinator, request: StartRequest, permission: Permission, id: str
+) -> bool:
+    """Alone and at once: an agreement that was given to this call is none for that workflow."""
+    caller = request.by
+    if caller is None:
+        return False
+    alone = replace(caller, agreed=(), signers=())  # what is sent along is signed by nobody
+    return coordinator.authorizer.verdict(alone, permission, PolicyResource("Workflow", id)).answer == "yes"
+
+
+def _version_of(coordinator: Coordinator, tenant: str, id: str, plan: bytes) -> int | None:
+    workflow = coordinator.replica.state.workflows.get(key_of(tenant, id)) if id else None
+    versions = workflow.versions if workflow is not None else ()
+    return next((each.version for each in versions if each.has_plan(plan)), None)

@@ -1,0 +1,429 @@
+"""Starts on the side of the leader: a request is checked, becomes a command, and its answer a view."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from node.authorization.evaluator import TENANT
+from node.authorization.permissions import Permission, permits
+from node.caller import Caller
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.engine import ExecutionView, StartRequest
+from node.coordinator.idempotency import digest_by_name, plain_key
+from node.coordinator.leader.admission.inline_workflow import inline_workflow_identity
+from node.coordinator.leader.pending_call import PendingCall, refusal_error
+from node.coordinator.leader.security.classification import (
+    check_classification,
+    check_inputs_encrypted,
+    classification_of,
+    with_sources,
+)
+from node.coordinator.leader.versions.registry import (
+    check_analytics_access,
+    check_declared_classification,
+    check_feature_levels,
+    definition_to_put,
+)
+from node.coordinator.run import commands as c
+from node.coordinator.run.lifecycle.classification import classification_for_start
+from node.coordinator.run.lifecycle.idempotency_keys import dedupe_key_of
+from node.coordinator.state.effects import CommandRefused, StartAccepted
+from node.coordinator.state.executions.program import key_expressions
+from node.coordinator.state.resources.workflows import (
+    LABELS_LEVEL,
+    NO_DRAW,
+    ResolvedVersion,
+    draw_of,
+    resolve,
+)
+from node.coordinator.state.state import State
+from node.errors import NotFound, Overloaded, RequestInvalid, ThaiyyalError, without_frames
+from node.telemetry.trace_ids import normalize_trace
+from node.tenants import key_of
+from node.values.classified_inputs import merge_classifications
+from node.values.encrypted_format import blank_opaque_values
+from node.values.input_binding import bind_opaque_inputs
+from node.values.policy_keys import (
+    KEY_FAILED,
+    KEYS_NEEDED,
+    ROUTING_KEY_PREFIX,
+    PolicyKeyInvalid,
+    compute_policy_keys,
+    compute_routing_key,
+    has_failed_key,
+    require_supplied_keys,
+)
+from node.values.references import ReferenceInvalid
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+async def start(
+    coordinator: Coordinator, requests: Sequence[StartRequest], *, wait_s: float = 0.0
+) -> list[ExecutionView | ThaiyyalError]:
+    """See Engine. Raises nothing for a single request's trouble: that is its answer."""
+    try:
+        release_client = coordinator.let_in(requests, wait_s)
+    except Overloaded as refusal:
+        coordinator._counts["refused"] += len(requests)
+        return [without_frames(refusal)] * len(requests)
+    try:
+        return await _start_all(coordinator, requests, wait_s)
+    finally:
+        release_client()
+
+
+def admit_waiting_client(
+    coordinator: Coordinator, requests: Sequence[StartRequest], wait_s: float
+) -> Callable[[], None]:
+    """Before a start whose client may wait; call the answer when it waits no more. Raises Overloaded when it would wait
+    behind too much (waits.py)."""
+    plan = _known_plan(coordinator, requests[0]) if wait_s > 0 and len(requests) == 1 else None
+    definition = coordinator.replica.state.definitions.get(plan) if plan is not None else None
+    if definition is None:  # nobody waits, it is a batch, or nothing of the kind has run of late
+        return _release_nothing
+    now, cluster_time = coordinator.clock.monotonic(), coordinator.cluster_clock.now()
+    return coordinator._leader.waiting_clients.admit(definition.program.queue_names, now, cluster_time)
+
+
+def _release_nothing() -> None:
+    """Such a start is queued whatever is there."""
+
+
+def _known_plan(coordinator: Coordinator, request: StartRequest) -> bytes | None:
+    if request.workflow is not None:
+        compiled = coordinator._definitions.cached(request.workflow)
+        return compiled.plan if compiled is not None else None
+    workflow = coordinator.replica.state.workflows.get(key_of(request.tenant, request.workflow_id or ""))
+    return workflow.current.plan if workflow is not None else None
+
+
+async def _start_all(
+    coordinator: Coordinator, requests: Sequence[StartRequest], wait_s: float
+) -> list[ExecutionView | ThaiyyalError]:
+    call = PendingCall(len(requests), coordinator._loop, waits=wait_s > 0, watch=coordinator._watch)
+    for slot, request in enumerate(requests):
+        try:
+            refusal = coordinator._start_refusal(request.tenant)
+            if refusal is not None:
+                raise refusal
+            await _submit_start(coordinator, call, slot, request)
+        except ThaiyyalError as error:
+            call.settle(slot, without_frames(error))
+    await coordinator._wait(call, wait_s)
+    results = call.results
+    for slot, result in enumerate(results):
+        results[slot] = await _start_result(coordinator, requests[slot], result, wait_s)
+    return results
+
+
+async def _start_result(
+    coordinator: Coordinator, request: StartRequest, result: Any, wait_s: float
+) -> ExecutionView | ThaiyyalError:
+    try:
+        if type(result) is StartAccepted:
+            coordinator._counts["deduplicated" if result.deduplicated else "accepted"] += 1
+            if result.execution is not None:
+                view = coordinator._view(result.execution)
+            else:
+                view = await coordinator._ended_view(result.id)
+            if result.deduplicated:
+                view = _as_deduplicated(view)
+            return view
+        if type(result) is CommandRefused and result.code == "definition_unknown":
+            return await _start_again(
+                coordinator, request, wait_s
+            )  # it was dropped while the start was on its way
+    except ThaiyyalError as error:
+        result = error
+    coordinator._counts["refused"] += 1
+    return refusal_error(result, request.by)
+
+
+async def _start_again(
+    coordinator: Coordinator, request: StartRequest, wait_s: float
+) -> ExecutionView | ThaiyyalError:
+    call = PendingCall(1, coordinator._loop, waits=wait_s > 0, watch=coordinator._watch)
+    await _submit_start(coordinator, call, 0, request, put=True)
+    await coordinator._wait(call, wait_s)
+    result = call.results[0]
+    if type(result) is StartAccepted and result.execution is not None:
+        coordinator._counts["accepted"] += 1
+        return coordinator._view(result.execution)
+    return refusal_error(result, request.by)
+
+
+async def _submit_start(
+    coordinator: Coordinator, call: PendingCall, slot: int, request: StartRequest, *, put: bool = False
+) -> None:
+    if request.idempotency_key is not None and request.idempotency_key[:1] == '"':
+        request = replace(
+            request, idempotency_key=_normalize_key(coordinator, request.tenant, request.idempotency_key)
+        )
+    key = request.idempotency_key
+    earlier = (
+        None
+        if key is None
+        else coordinator.replica.state.dedupe.get(dedupe_key_of(request.tenant, key, request.starter))
+    )
+    if earlier is not None and request.workflow_id is not None:
+        await _check_repeated(coordinator, request, request.workflow_id)
+        digest = earlier.digest if earlier.digest in request.known_as else _digest(request, b"", None)
+        _submit_repeated(coordinator, call, slot, request, digest)
+        return
+    label, draw, drawn_by = "", NO_DRAW, ""
+    if request.workflow is not None:
+        compiled = coordinator._definitions.cached(request.workflow)
+        if compiled is None:
+            compiled = await coordinator._definitions.compiled(request.workflow)
+        workflow_id, version = inline_workflow_identity(coordinator, request, compiled)
+        if compiled.written.paths or compiled.written.problems:
+            check_declared_classification(coordinator, request.tenant, workflow_id, compiled)
+        if request.by is not None and request.by.asks:
+            coordinator.authorizer.check_sub_workflows(request.by, "", compiled)
+            check_analytics_access(coordinator, request.by, compiled)
+    elif request.workflow_id is not None:
+        if request.starter is not None or request.owner:
+            coordinator.deferred_starts.check_request(request, request.workflow_id)
+        chosen, draw, drawn_by = _choose_version(coordinator.replica.state, request, request.workflow_id)
+        found, label = chosen.version, chosen.label
+        compiled = coordinator._definitions.cached(b"", found.plan) or await coordinator._compiled_version(
+            found
+        )
+        workflow_id = request.workflow_id
+        version = found.version
+    else:
+        raise RequestInvalid("a start needs a workflow or a workflow_id", status=400)
+    if compiled.needs:
+        check_feature_levels(coordinator, compiled)
+    if (
+        compiled.control.marks is not None
+        or request.marks is not None
+        or request.extra_classification is not None
+        or coordinator.replica.state.marks
+        or (
+            draw != NO_DRAW and coordinator.replica.state.vault.has_class_keys
+        )  # the other version may have marks
+    ):
+        named = request.workflow_id or request.draft_of or compiled.workflow_id
+        if label:
+            classification = classification_for_start(
+                coordinator.replica.state, request.tenant, named, label, compiled.control
+            )
+        else:
+            classification = classification_of(
+                coordinator.replica.state, request.tenant, named, compiled.control
+            )
+        await check_inputs_encrypted(
+            coordinator,
+            request.tenant,
+            merge_classifications(classification, request.extra_classification),
+            request.marks,
+        )
+        if request.extra_classification is not None and request.row is not None:
+            await check_classification(coordinator, request.tenant, request.extra_classification)
+            request = replace(
+                request,
+                row=with_sources(coordinator.replica.state, request.tenant, request.row, request.sources),
+            )
+    try:
+        inputs, keys = _bind_inputs(coordinator, request, compiled, drawn_by)
+    except RequestInvalid as refusal:
+        if draw != NO_DRAW and refusal.detail_code != KEYS_NEEDED:
+            await _count_refused(coordinator, request, workflow_id, version, drawn_by)
+        raise
+    size = len(request.claim) + (len(inputs) if inputs is not None else 0)
+    first = definition_to_put(coordinator, compiled, anyway=put)
+    if first is not None:
+        size += len(first.payload) + len(first.control)
+    if size > coordinator.settings.value_bytes_max:
+        raise RequestInvalid(f"the request holds {size} bytes (limit value_bytes_max)", status=400)
+    if request.tags:
+        size += sum([len(name) + len(value) for name, value in request.tags.items()])
+    starter = request.starter
+    if starter is not None and request.slot is not None:
+        starter = replace(starter, key=request.slot)
+    command = c.Start(
+        request.execution_id,
+        compiled.plan,
+        workflow_id,
+        version,
+        inputs,
+        request.priority,
+        request.tags,
+        request.tenant,
+        compiled.control.max_execution_time_s or 0.0,
+        key,
+        _digest(request, _workflow_fingerprint(request, compiled), inputs) if key is not None else b"",
+        keys,
+        request.trace and normalize_trace(request.trace, with_state=coordinator.cluster_level() >= 2),
+        starter,
+        request.claim,
+        may_create_tokens(coordinator, request.by),
+        request.row,
+        label if coordinator.replica.state.level >= LABELS_LEVEL else "",
+        draw,
+        request.refused,
+        request.passes_budgets,
+    )
+    coordinator._leader.proposer.submit(
+        command, size=size, first=first, waiter=call, slot=slot, caller=request.by
+    )
+
+
+def _bind_inputs(
+    coordinator: Coordinator, request: StartRequest, compiled: CompiledDefinition, drawn_by: str
+) -> tuple[bytes | None, list[str] | None]:
+    """(inputs with their defaults, keys of the policies). Raises RequestInvalid."""
+    inputs = request.inputs
+    if request.refused:  # it competes for nothing
+        return inputs, [""] * len(key_expressions(compiled.control)) or None
+    keys: list[str] | None = None
+    if compiled.bind is not None:
+        try:
+            inputs = bind_opaque_inputs(compiled.bind, inputs)
+        except ReferenceInvalid as error:
+            raise RequestInvalid(f"the inputs are no value: {error}", status=400) from None
+    known = coordinator.replica.state.definitions.get(compiled.plan)
+    expressions = known.program.keys if known is not None else key_expressions(compiled.control)
+    if expressions and request.keys is not None:
+        if request.failed_keys and has_failed_key(expressions, request.failed_keys, request.inputs, inputs):
+            raise RequestInvalid("a key of the workflow's policies fails", code=KEY_FAILED)
+        requested = (*expressions, drawn_by) if drawn_by else expressions  # its sender remembers just these
+        keys = require_supplied_keys(requested, request.keys, request.inputs, inputs)[: len(expressions)]
+    elif expressions:
+        try:
+            keys = compute_policy_keys(
+                expressions, inputs and blank_opaque_values(inputs), request.tenant, request.execution_id
+            )
+        except PolicyKeyInvalid as error:
+            raise RequestInvalid(str(error)) from None
+    return inputs, keys
+
+
+async def _count_refused(
+    coordinator: Coordinator, request: StartRequest, workflow_id: str, version: int | None, drawn_by: str
+) -> None:
+    """A refused start leaves no execution that the judge could see. What both versions refuse is its sender's fault.
+    Raises RequestInvalid to ask the sender of sealed inputs for the keys of the old version."""
+    key = key_of(request.tenant, workflow_id)
+    workflow = coordinator.state.workflows.get(key)
+    if (
+        workflow is None
+        or (release := workflow.release_of(request.version)) is None
+        or release.new != version
+    ):
+        return
+    try:
+        _bind_inputs(
+            coordinator, request, await coordinator._compiled_version(workflow[release.old]), drawn_by
+        )
+    except RequestInvalid as refusal:
+        if refusal.detail_code == KEYS_NEEDED:
+            raise
+        return
+    start = hashlib.sha256(ascii(request.idempotency_key or request.execution_id).encode()).hexdigest()[:8]
+    coordinator._leader.proposer.submit(c.CountRefusedStart(key, release.number, start))
+
+
+def _choose_version(
+    state: State, request: StartRequest, workflow_id: str
+) -> tuple[ResolvedVersion, int, str]:
+    """(version, draw, the expression that gave that). Raises NotFound; RequestInvalid to ask the sender of sealed
+    inputs for the key."""
+    workflow = state.workflows.get(key_of(request.tenant, workflow_id))
+    release = workflow.release_of(request.version) if workflow and state.workflows.releasing else None
+    draw, drawn_by = NO_DRAW, ""
+    if release is not None:
+        key = request.execution_id
+        if release.terms.by_key:
+            drawn_by = ROUTING_KEY_PREFIX + release.terms.by_key
+            if request.keys is not None:
+                [key] = require_supplied_keys([drawn_by], request.keys, None, None)
+            else:
+                key = compute_routing_key(drawn_by, request.inputs)
+        draw = draw_of(key)
+    chosen = resolve(workflow, workflow_id, request.version, draw)
+    if isinstance(chosen, str):
+        raise NotFound(chosen)
+    return chosen, draw, drawn_by
+
+
+def may_create_tokens(coordinator: Coordinator, caller: Caller | None) -> bool:
+    """May whoever starts something make API tokens, by their role, a rule or a grant? Then they can be several logins,
+    which matters to approvals (run/counting.py)."""
+    if caller is None or not caller.role or coordinator.cluster_level() < 5:
+        return False
+    if permits(caller, Permission.ACCESS):
+        return True
+    rights = coordinator.authorizer
+    return (
+        rights.has_rules_or_grants(caller.tenant)
+        and rights.verdict(caller, Permission.ACCESS, TENANT).answer != "no"
+    )
+
+
+def _normalize_key(coordinator: Coordinator, tenant: str, key: str) -> str:
+    """Without quotes. Nodes of feature level 1 know the key with them, and so do the starts that they have let in."""
+    state = coordinator.replica.state
+    return key if state.level < 2 or (tenant, key) in state.dedupe else plain_key(key)
+
+
+async def _check_repeated(coordinator: Coordinator, request: StartRequest, id: str) -> None:
+    """A node that does not know of a workflow's marks yet makes another digest of the same inputs."""
+    state = coordinator.replica.state
+    if request.marks is None:
+        with suppress(NotFound):
+            plan = state.definitions[coordinator._version(request.tenant, id, request.version).plan].plan
+            await check_inputs_encrypted(
+                coordinator,
+                request.tenant,
+                classification_for_start(state, request.tenant, id, request.version, plan),
+                None,
+            )
+
+
+def _submit_repeated(
+    coordinator: Coordinator, call: PendingCall, slot: int, request: StartRequest, digest: bytes
+) -> None:
+    """A start whose key is known, so that it needs no definition. If the key is forgotten until then, the answer is
+    that the definition is not known, and the start begins anew."""
+    command = c.Start(
+        request.execution_id,
+        b"",
+        request.workflow_id or "",
+        None,
+        None,
+        request.priority,
+        {},
+        request.tenant,
+        0.0,
+        request.idempotency_key,
+        digest,
+        starter=request.starter,
+        claim=request.claim,
+    )
+    coordinator._leader.proposer.submit(command, waiter=call, slot=slot, caller=request.by)
+
+
+def _workflow_fingerprint(request: StartRequest, compiled: CompiledDefinition) -> bytes:
+    """What stands for a workflow when its start is repeated: a newer package may have come in between."""
+    is_pinned_here = compiled.control.packages and request.workflow is not None
+    return hashlib.sha256(request.workflow or b"").digest() if is_pinned_here else compiled.plan
+
+
+def _digest(request: StartRequest, plan: bytes, inputs: bytes | None) -> bytes:
+    """Of what an idempotency key stands for: the workflow and its inputs."""
+    if request.workflow_id is not None:
+        return digest_by_name(request, request.digest or request.inputs)
+    return hashlib.sha256(plan + (request.digest or inputs or b"")).digest()[:16]
+
+
+def _as_deduplicated(view: ExecutionView) -> ExecutionView:
+    return replace(view, deduplicated=True)

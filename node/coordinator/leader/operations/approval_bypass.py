@@ -1,0 +1,176 @@
+"""A breakpoint, or a pause, reaches steps before they have begun. Beside an approval that would be a way around it.
+
+A step *asks* if it is an approval, or a loop or a `sub_workflow` that may come to one: in some version of what it
+starts, however deep.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
+
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.leader.versions.child_workflows import ChildWorkflow, child_workflows_of
+from node.coordinator.run.approvals.decisions import APPROVAL
+from node.coordinator.run.interventions.operation_rules import cannot_supply_result
+from node.coordinator.state.executions.approval_request import DECIDED
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Execution, Stage, State, StoredDefinition, scope_at, scopes_of
+from node.errors import Conflict
+from node.tenants import key_of, name_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+def check_skip(
+    state: State, x: Execution, step: int, path: tuple[int, ...], *, by_admin: bool = False
+) -> None:
+    """Raises Conflict for a step that has not begun, if it would start what asks: there is no child yet by whose
+    approvers the skip could be judged. An admin may, unless it has stopped at a breakpoint. And for a held one that
+    chooses a port, or feeds another step of its task, where a step of its execution asks, or of one above."""
+    program = state.definitions[x.plan].program
+    segment, id = program.segment_of(step), program.plan.step_ids[step]
+    scope = scope_at(x, program, segment, path)
+    attempt = scope.attempts.get(segment) if scope is not None else None
+    if scope is None or attempt is None:
+        return
+    stop = attempt.stop if attempt.stop is not None and attempt.stop.step == id else None
+    if stop is None and by_admin:
+        return
+    is_paused = stop is not None and bool(stop.by)
+    has_started = attempt.stage in (Stage.CHILD, Stage.LOOP) or attempt.resume is not None or attempt.failures
+    if (is_paused or not has_started) and _step_with_child_approval(state, x, _with_bodies(program, [step])):
+        raise Conflict(
+            f"step {id} is not skipped before it has begun: what it starts may ask for an approval; "
+            "let it go on, and whoever may decide that can skip it then"
+        )
+    if is_paused and cannot_supply_result(program, segment, step, scope.outputs) is not None:
+        for each, _ in _with_ancestors(state, x, path):
+            if _step_needing_approval(state, each, set(state.definitions[each.plan].plan.step_ids)):
+                raise Conflict(
+                    f"step {id} is not skipped: it decides what follows it, and an approval is to decide too; "
+                    "let it go on as it is, or fork"
+                )
+
+
+def check_no_downstream_approval(state: State, x: Execution, step: int) -> None:
+    """Of a held step whose input is to be edited. Raises Conflict if it asks, or one that its result may reach."""
+    plan = state.definitions[x.plan].plan
+    cannot = f"the input of step {plan.step_ids[step]} cannot be edited"
+    if plan.step_types[step] == APPROVAL:
+        raise Conflict(f"{cannot}: it would ask about something else than what the steps behind it get")
+    below = x
+    for each, _ in _with_ancestors(state, x, ()):
+        program = state.definitions[each.plan].program
+        for at in [step] if each is x else _waiting_for(program, each, below.id):
+            if found := _step_needing_approval(state, each, _reachable_steps(program, at)):
+                raise Conflict(
+                    f"{cannot}: it could lead past an approval at step {found}{_execution_suffix(each, x)}; "
+                    "fork with another result instead"
+                )
+        below = each
+
+
+async def check_edit(leader: Coordinator, x: Execution, step: int, path: tuple[int, ...]) -> None:
+    """Raises Conflict as `check_none_ahead`, and if an approval was decided: outside of loops, in a round around the
+    step, or so in an execution that waits for this one. Whoever has decided did so for what the steps would get."""
+    state = leader.state
+    check_no_downstream_approval(state, x, step)
+    id = state.definitions[x.plan].plan.step_ids[step]
+    for each, at in _with_ancestors(state, x, path):
+        if decided := await _decided_approval_in_scope(leader, each, at):
+            raise Conflict(
+                f"the input of step {id} cannot be edited: "
+                f"step {decided}{_execution_suffix(each, x)} was decided, and not for an "
+                f"input like this; let it go on as it is, or fork from {decided} and cancel this one"
+            )
+
+
+def _execution_suffix(each: Execution, x: Execution) -> str:
+    return "" if each is x else f" of execution {each.id}"
+
+
+def _with_ancestors(
+    state: State, x: Execution, path: tuple[int, ...]
+) -> Iterator[tuple[Execution, tuple[int, ...]]]:
+    """This one and the live executions above it, each with the round in which the one below was started."""
+    yield x, path
+    if x.parent is not None and x.parent.id in state.executions:
+        yield from _with_ancestors(state, state.executions[x.parent.id], x.parent.path)
+
+
+def _waiting_for(program: Program, x: Execution, child: str) -> list[int]:
+    """The step that gets the result of this child, if one still does."""
+    attempts = [attempt for scope in scopes_of(x) for attempt in scope.attempts.values()]
+    waiting = [each for each in attempts if each.stage == Stage.CHILD and each.name == child]
+    return [program.segments[each.segment].steps[0] for each in waiting]
+
+
+def _reachable_steps(program: Program, step: int) -> set[str]:
+    """The step and what follows it. From a loop's body a result reaches later rounds, and what follows the loop."""
+    while body := program.scope_of[program.segment_of(step)]:
+        step = program.segments[program.loop_of[body]].steps[0]
+    return _with_bodies(program, [step, *program.downstream_steps(step)])
+
+
+def _with_bodies(program: Program, steps: Iterable[int]) -> set[str]:
+    found = set()
+    for step in steps:
+        found.add(program.plan.step_ids[step])
+        segment = program.segments[program.segment_of(step)]
+        if segment.body is not None and step == segment.steps[0]:
+            found.update(program.steps_in(segment.body))
+    return found
+
+
+def _step_needing_approval(state: State, x: Execution, steps: set[str]) -> str:
+    """One of these that is an approval, or starts what has one; "": none."""
+    plan = state.definitions[x.plan].plan
+    types = zip(plan.step_ids, plan.step_types, strict=True)
+    return next(
+        (id for id, type in types if type == APPROVAL and id in steps), ""
+    ) or _step_with_child_approval(state, x, steps)
+
+
+def _step_with_child_approval(state: State, x: Execution, steps: set[str]) -> str:
+    """One of these that starts what has an approval; "": none."""
+    pending = [(child.step, child) for child in _children(state.definitions[x.plan]) if child.step in steps]
+    seen: set[bytes] = set()
+    while pending:
+        step, child = pending.pop()
+        for plan in _plans_of(state, x.tenant, child) - seen:
+            seen.add(plan)
+            if APPROVAL in state.definitions[plan].plan.step_types:
+                return step
+            pending += [(step, each) for each in _children(state.definitions[plan])]
+    return ""
+
+
+def _children(definition: StoredDefinition) -> list[ChildWorkflow]:
+    return child_workflows_of(
+        CompiledDefinition(definition.plan.hash, definition.payload, definition.plan, b"", "")
+    )
+
+
+def _plans_of(state: State, tenant: str, child: ChildWorkflow) -> set[bytes]:
+    """A computed name may be that of any workflow that begins so."""
+    names = [child.name]
+    if child.name is None:
+        names = [id for owner, id in map(name_of, state.workflows) if owner == tenant and child.may_be(id)]
+    found = [state.workflows.get(key_of(tenant, name)) for name in names if name]
+    return {version.plan for each in found if each is not None for version in each.versions}
+
+
+async def _decided_approval_in_scope(leader: Coordinator, x: Execution, path: tuple[int, ...]) -> str:
+    """The step that is, or holds, such an approval; "": none."""
+    program = leader.state.definitions[x.plan].program
+    ids = program.plan.step_ids
+    for approval in x.closed or ():  # also one whose task has not reported its result yet
+        if approval.status == DECIDED and approval.path == path[: len(approval.path)]:
+            return ids[program.segments[approval.segment].steps[0]]
+    enclosing = [scope for scope in scopes_of(x) if scope.path == path[: len(scope.path)]]
+    for step, value in [each for scope in enclosing for each in scope.outputs.items()]:
+        if await leader.signals.was_decided(x, program, step, value):
+            return ids[step]
+    return ""

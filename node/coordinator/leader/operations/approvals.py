@@ -1,0 +1,301 @@
+"""The question of an approval on the side of the leader: as somebody sees it, and what they may say about it.
+
+Part of the coordinator, in a file of its own: it uses the coordinator's parts.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from node.authorization.permissions import Permission
+from node.caller import RECOVERY, Caller, acting_as, current_caller, resolve_actor
+from node.coordinator.leader.operations.signals import StepLocation, approvers_for_callers
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.run import commands as c
+from node.coordinator.run.approvals.approval_quorum import encode_votes
+from node.coordinator.run.approvals.approval_requests import approval_request_of, closed_max
+from node.coordinator.run.approvals.decisions import (
+    APPROVAL,
+    SignalStep,
+    current_approvers,
+    may_decide,
+    names_of,
+    names_of_login,
+    signal_steps_in,
+    waiting_attempt_key,
+)
+from node.coordinator.run.approvals.delegation import votes_of
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.run.interventions.operation_rules import is_repetition
+from node.coordinator.state.executions.approval_request import (
+    CLARIFICATION_REQUESTED,
+    DELEGATED,
+    ESCALATED,
+    REPLIED,
+    ApprovalRequest,
+)
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at
+from node.errors import Conflict, NotFound, Problem, RequestInvalid
+from node.values.fields import Plain, Value
+from node.values.references import find_references
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class ApprovalMessageView(Struct, frozen=True, array_like=True):
+    """See `asked.Talk`."""
+
+    kind: str
+    at: float
+    by: str
+    to: list[str]
+    text: Value
+
+
+class ApprovalRequestView(Struct, frozen=True, array_like=True, kw_only=True):
+    """A question that is open, or was. `why_not`: whoever asks may not answer it; "": they may."""
+
+    execution_id: str
+    tenant: str
+    workflow_id: str
+    step: str
+    path: tuple[int, ...]
+    signal: str
+    status: str  # see state/asked.py
+    title: Value
+    text: Value
+    names: tuple[str, ...]  # of `values`, which it shows
+    values: list[Value]
+    form: Plain  # JSON: the declarations by name
+    choices: tuple[str, ...]
+    link: bool
+    since: float
+    until: float  # 0: it has no time limit
+    closed_at: float
+    approvers: list[str]  # none: whoever may send signals
+    needed: int
+    outcome: Value  # the decision, which has `decisions` where several decide; or these alone; or null
+    talk: list[ApprovalMessageView]
+    why_not: str
+    may_reply: bool
+    payloads: tuple[str, ...] = ()  # names of those in what it shows, and in its answers
+    is_marked: bool = False  # its execution is
+
+
+class _FoundApproval(NamedTuple):
+    x: Execution
+    each: SignalStep
+    request: ApprovalRequest
+    open: tuple[Scope, Attempt] | None
+
+
+async def read_approval_request(
+    leader: Coordinator, id: str, step: str, path: tuple[int, ...]
+) -> ApprovalRequestView:
+    """For who may read its execution, and for those whom it concerns. Raises NotFound for everybody else, too."""
+    caller = current_caller()
+    with acting_as(None):
+        x, plan = await leader.live_or_ended(id)
+    unknown = NotFound(f"no execution {id!r} is known")
+    if caller is not None and caller.tenant != x.tenant:
+        raise unknown
+    may_read = (
+        caller is None
+        or caller.method == RECOVERY
+        or leader.authorizer.verdict(caller, Permission.READ, workflow_of(x.workflow_id)).answer == "yes"
+    )
+    try:
+        program = Program(plan) if x.status else leader.state.definitions[x.plan].program
+        found = await _find(leader, x, program, step, path)
+    except NotFound:
+        if may_read:
+            raise
+        raise unknown from None
+    view = await _view(leader, found, caller)
+    if not may_read and not (caller is not None and _is_participant(leader, caller, found, view)):
+        raise unknown
+    return msgspec.structs.replace(view, approvers=approvers_for_callers(view.approvers))
+
+
+async def _find(
+    leader: Coordinator, x: Execution, program: Program, step: str, path: tuple[int, ...]
+) -> _FoundApproval:
+    awaited = (
+        leader.signals.awaited(x.plan) or signal_steps_in(program, await leader.fetch_plan(x.plan)) or ()
+    )
+    each = next((each for each in awaited if each.step == step and each.type == APPROVAL), None)
+    if each is None:
+        raise NotFound(f"the workflow of execution {x.id} has no approval {step[:200]!r}")
+    scope = None if x.status else scope_at(x, program, each.segment, path)
+    attempt = scope.attempts.get(each.segment) if scope is not None else None
+    if scope is not None and attempt is not None and attempt.stage == Stage.SIGNAL:
+        return _FoundApproval(x, each, approval_request_of(scope, attempt), (scope, attempt))
+    for request in reversed(x.closed or ()):
+        if (request.segment, request.path) == (each.segment, path):
+            return _FoundApproval(x, each, request, None)
+    if program.scope_of[each.segment] and not path:
+        raise NotFound(f"step {step} is inside a loop: say with `path` for which item it asks")
+    at = "".join(f"[{index}]" for index in path)
+    raise NotFound(
+        f"step {step}{at} of execution {x.id} has not asked yet, or that is not kept: of questions that are over an "
+        f"execution keeps the last {closed_max}"
+    )
+
+
+async def _view(leader: Coordinator, found: _FoundApproval, caller: Caller | None) -> ApprovalRequestView:
+    x, each, request, place = found
+    ask, asks, attempt = request.ask, each.asks, place[1] if place is not None else None
+    view = ApprovalRequestView(
+        execution_id=x.id,
+        tenant=x.tenant,
+        is_marked=bool(x.key_rows),
+        workflow_id=x.workflow_id,
+        step=each.step,
+        path=request.path,
+        signal=request.signal,
+        status=request.status,
+        title=(ask.title if ask is not None else None) or NIL,
+        text=ask.values[0] if ask is not None else NIL,
+        names=ask.names if ask is not None else (),
+        values=ask.values[1:] if ask is not None else [],
+        form=msgspec.json.encode({name: one.declared for name, one in asks.form.items()} if asks else {}),
+        choices=asks.choices if asks is not None else (),
+        link=asks is not None and asks.link,
+        since=request.since,
+        until=request.until,
+        closed_at=request.closed_at,
+        approvers=current_approvers(
+            each, attempt.approvers if attempt is not None else request.approvers, request
+        ),
+        needed=each.deciders.needed if each.deciders is not None else 1,
+        outcome=encode_votes(attempt) if attempt is not None else request.outcome or NIL,
+        talk=[
+            ApprovalMessageView(
+                talk.kind,
+                talk.at,
+                talk.by,
+                list(request.deputies) if talk.kind == ESCALATED else [talk.to] if talk.to else [],
+                talk.text or NIL,
+            )
+            for talk in request.talk
+        ],
+        why_not="it is not open any more",
+        may_reply=attempt is not None and caller is not None and may_reply(leader, caller, x, request),
+    )
+    why_not = view.why_not if attempt is None else await _why_cannot_decide(leader, caller, x, each, attempt)
+    approvers = await leader.signals.decrypt_approvers(x, view.approvers)
+    payloads = tuple(
+        one.hash.hex() for value in (view.text, *view.values, view.outcome) for one in find_references(value)
+    )
+    return msgspec.structs.replace(view, why_not=why_not, approvers=approvers, payloads=payloads)
+
+
+async def _why_cannot_decide(
+    leader: Coordinator, caller: Caller | None, x: Execution, each: SignalStep, attempt: Attempt
+) -> str:
+    if caller is not None and not may_eventually(leader, caller, Permission.OPERATE, x):
+        return f"{caller.subject} may not send signals to this execution ({Permission.OPERATE})"
+    try:
+        await leader.signals.check_approver(x, each, attempt, is_placed=True)
+    except (Conflict, RequestInvalid) as error:
+        return error.message
+    return ""
+
+
+def may_eventually(leader: Coordinator, caller: Caller, permission: Permission, x: Execution) -> bool:
+    """May the caller do that to this execution: now, when others agree, or after a fresh login?"""
+    verdict = leader.authorizer.verdict(caller, permission, workflow_of(x.workflow_id))
+    return verdict.answer != "no" or verdict.max_age_s is not None
+
+
+def may_reply(leader: Coordinator, caller: Caller, x: Execution, request: ApprovalRequest) -> bool:
+    """Of an open question: does it wait for a word of this caller?"""
+    return (
+        request.pending_clarification is not None
+        and _is_initiator(x, caller)
+        and may_eventually(leader, caller, Permission.START, x)
+    )
+
+
+def _is_initiator(x: Execution, caller: Caller | None) -> bool:
+    return any(not names_of(caller).isdisjoint(names_of_login(login)) for login in x.started_by or ())
+
+
+def _is_participant(
+    leader: Coordinator, caller: Caller, found: _FoundApproval, view: ApprovalRequestView
+) -> bool:
+    """Whoever may answer it, or could have, and whoever was asked back."""
+    if may_decide(view.approvers, caller) and may_eventually(leader, caller, Permission.OPERATE, found.x):
+        return True
+    was_asked_back = any(talk.kind == CLARIFICATION_REQUESTED for talk in found.request.talk)
+    return (
+        was_asked_back
+        and _is_initiator(found.x, caller)
+        and may_eventually(leader, caller, Permission.START, found.x)
+    )
+
+
+async def post_approval_message(
+    leader: Coordinator, id: str, at: StepLocation, *, kind: str, to: str, text: bytes | None, key: str
+) -> None:
+    """Hand on, ask back or reply; durable when it returns. Raises NotFound, Conflict, and RequestInvalid for whoever
+    may not."""
+    step, path = at
+    await leader.read_barrier()
+    x, plan = await leader.live_or_ended(id)
+    if is_repetition(x, key):
+        return
+    program = Program(plan) if x.status else leader.state.definitions[x.plan].program
+    _, each, _, place = await _find(leader, x, program, step, path)
+    if place is None:
+        raise Conflict(f"the question of step {step} is not open any more")
+    waits, by = waiting_attempt_key(*place), resolve_actor()[0]
+    if kind != REPLIED:
+        await leader.signals.check_approver(x, each, place[1], is_placed=False)
+    elif not _is_initiator(x, current_caller()):
+        message = f"{by} has not started execution {id}: whoever has, replies"
+        raise RequestInvalid(message, code="not_an_approver", status=403)
+    if kind == DELEGATED:
+        await _check_delegate(leader, x, each, place[1], to)
+    if kind == CLARIFICATION_REQUESTED and not x.started_by:
+        raise Conflict(
+            f"nobody is known to have started execution {id} (a schedule, a hook): nobody can be asked"
+        )
+    refusal = leader._leader.admission.signal_refusal(leader.state)
+    if refusal is not None:
+        raise refusal
+    await leader.propose(
+        c.PostApprovalMessage(id, step, waits, kind, by, to, text, key),
+        size=len(text or b"") + len(to) + len(by),
+    )
+
+
+async def _check_delegate(
+    leader: Coordinator, x: Execution, each: SignalStep, attempt: Attempt, to: str
+) -> None:
+    """Raises RequestInvalid where a question could not be answered by `to`, or would get more votes by that."""
+    deciders, votes, problem = each.deciders, votes_of(attempt), ""
+    has_several = deciders is not None and deciders.needed > 1
+
+    def is_delegate(login: str) -> bool:
+        return not names_of_login(login).isdisjoint(names_of_login(to))
+
+    if is_delegate(resolve_actor()[0]):
+        problem = "is yourself"
+    elif deciders is not None and deciders.not_starter and any(map(is_delegate, x.started_by or ())):
+        problem = "has started the execution, and does not decide"
+    elif has_several and to.startswith("group:"):
+        problem = "is a group; where several decide, one vote goes to one person"
+    elif has_several and (why := votes.why_cannot_delegate(resolve_actor()[0], to)):
+        problem = why
+    elif has_several and not votes.is_involved(to):
+        approvers = await leader.signals.decrypt_approvers(x, leader.signals.approvers(x, attempt))
+        problem = "is asked already, and has one vote" if any(map(is_delegate, approvers)) else ""
+    if problem:
+        message = f"it cannot be handed on: {to} {problem}"
+        raise RequestInvalid(message, code="invalid_value", status=400, problems=[Problem("to", problem)])

@@ -1,0 +1,231 @@
+"""Operations on the side of the leader: a request becomes a command, and its answer a view.
+
+Part of the coordinator, in a file of its own: it uses the coordinator's parts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from node.caller import current_caller
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.admission.starts import may_create_tokens
+from node.coordinator.leader.operations.approval_bypass import check_skip
+from node.coordinator.leader.operations.forks import check_not_refused, definition_to_restore, fork
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.operations import (
+    ForkOperation,
+    Operation,
+    PauseOperation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
+    TerminateOperation,
+)
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.interventions import as_intervention
+from node.coordinator.run.interventions.operation_rules import (
+    cannot_skip,
+    cannot_supply_result,
+    is_repetition,
+    segment_of,
+)
+from node.coordinator.run.retries.retry_tracking import belongs_to
+from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Execution, Stage, encode_execution, scope_at, times_migrated
+from node.errors import Conflict, NotFound, TooLarge
+from node.language.messages import ControlPlan
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class OperationHandler:
+    """Carries out what operators ask. `_reviving`: executions whose record is on its way back into the state."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._coordinator = coordinator
+        self._reviving: set[str] = set()
+
+    async def execute(self, id: str, operation: Operation, key: str) -> ExecutionView:
+        """See Coordinator.operate."""
+        (by, claimed_by), reason = self._coordinator.caller_names(operation.by), operation.reason
+        command: c.Command
+        match operation:
+            case PauseOperation():
+                command = c.Pause(id, by, reason, key, claimed_by)
+            case ResumeOperation():
+                command = c.Resume(id, by, reason, key, claimed_by)
+            case TerminateOperation():
+                command = c.Terminate(id, by, reason, key, claimed_by)
+            case RetryOperation():
+                return await self._revive(id, operation, key)
+            case SkipOperation():
+                return await self._skip(id, operation, key)
+            case ForkOperation():
+                return await fork(self._coordinator, id, operation, key)
+        try:
+            x: Execution = await self._coordinator.propose(
+                command, size=len(by) + len(claimed_by) + len(reason)
+            )
+        except NotFound:
+            ended, plan = await self._coordinator._ended(id)
+            if is_repetition(ended, key):
+                return view_of(ended, plan, nobody_runs)
+            raise Conflict(f"execution {id} is {ended.status} already") from None
+        return self._coordinator._view(x)
+
+    # ---- retry ------------------------------------------------------------------------------------------------
+
+    async def _revive(self, id: str, operation: RetryOperation | SkipOperation, key: str) -> ExecutionView:
+        """Bring a failed execution back, with a value for a step that failed if it is one to be skipped."""
+        with self.holding_record(id):
+            return await self._revive_locked(id, operation, key)
+
+    @contextmanager
+    def holding_record(self, id: str) -> Iterator[None]:
+        """For one at a time, from reading the record of an ended execution until what is made of it is applied."""
+        if id in self._reviving:
+            raise Conflict(f"execution {id} is being retried or resealed; try again")
+        self._reviving.add(id)
+        try:
+            yield
+        finally:
+            self._reviving.discard(id)
+
+    async def _revive_locked(
+        self, id: str, operation: RetryOperation | SkipOperation, key: str
+    ) -> ExecutionView:
+        x = self._coordinator.replica.state.executions.get(id)
+        if x is not None:
+            if is_repetition(x, key):
+                return self._coordinator._view(x)
+            state = "ending" if x.ending else "live"
+            raise Conflict(f"execution {id} is {state}; only a failed one is retried")
+        ended, plan = await self._coordinator._ended(id)
+        if is_repetition(ended, key):
+            return view_of(ended, plan, nobody_runs)
+        if ended.status != "failed":
+            raise Conflict(
+                f"execution {id} is {ended.status}; only a failed one is retried (fork it instead)"
+            )
+        check_not_refused(ended)
+        if len(ended.journal) > self._coordinator.settings.limits.journal_max:
+            raise Conflict(f"the history of execution {id} is too long to go on (limit journal_max); fork it")
+        step, value = -1, b""
+        if isinstance(operation, SkipOperation):
+            step, value = self._step_index(plan, operation.step), operation.value
+            self._check_failed(ended, plan, step, operation.path)
+            value = await self._coordinator.signals.prepare_replacement_result(
+                ended, Program(plan), step, value
+            )
+        program = Program(plan)
+        is_skipped = belongs_to(program, segment_of(program, step), ()) if step >= 0 else lambda _: False
+        if problem := why_writes_would_repeat(
+            self._coordinator.state, ended, program, lambda each: not is_skipped(each)
+        ):
+            raise Conflict(f"execution {id} was not retried: {problem}")
+        self._check_admission(ended)
+        if isinstance(operation, SkipOperation):
+            self._coordinator.authorizer.check_intervention(ended.workflow_id)
+        by, claimed_by = self._coordinator.caller_names(operation.by)
+        record = encode_execution(
+            replace(ended, by_admin=ended.by_admin or may_create_tokens(self._coordinator, current_caller()))
+        )
+        revive = c.Revive(id, record, by, operation.reason, key, step, value, claimed_by)
+        command = self._as_skip(revive, operation) if isinstance(operation, SkipOperation) else revive
+        x = await self._propose(command, ended, plan, len(record) + len(value))
+        return self._coordinator._view(x)
+
+    def _check_failed(self, x: Execution, plan: ControlPlan, step: int, path: tuple[int, ...]) -> None:
+        """Raises Conflict when this step of a failed execution cannot be skipped."""
+        program = Program(plan)
+        segment = segment_of(program, step)
+        name = plan.step_ids[step]
+        if path or program.scope_of[segment]:
+            text = f"step {name} is inside a loop, which a retry runs again: skip the loop, or retry"
+            raise Conflict(text)
+        failed_step = x.error.node if x.error is not None else None
+        if failed_step != name:
+            raise Conflict(f"execution {x.id} failed at step {failed_step}; only that one can be skipped")
+        refusal = cannot_supply_result(program, segment, step, x.outputs)
+        if refusal is not None:
+            raise Conflict(refusal)
+
+    def _check_admission(self, x: Execution) -> None:
+        refusal = self._coordinator._start_refusal(x.tenant)
+        if refusal is not None:
+            raise refusal
+
+    async def _propose(self, command: c.Command, source: Execution, plan: ControlPlan, size: int) -> Any:
+        """Propose it, with the definition of `source` when that is not in the state."""
+        if size > self._coordinator.settings.value_bytes_max:
+            raise TooLarge(f"execution {source.id} holds {size} bytes (limit value_bytes_max)")
+        first = await definition_to_restore(self._coordinator, source, plan)
+        if first is not None:
+            size += len(first.payload) + len(first.control)
+        return await self._coordinator.propose(command, size=size, first=first)
+
+    @staticmethod
+    def _step_index(plan: ControlPlan, name: str) -> int:
+        if name not in plan.step_ids:
+            raise NotFound(f"the workflow has no step {name!r}")
+        return plan.step_ids.index(name)
+
+    # ---- skip -------------------------------------------------------------------------------------------------
+
+    def _as_skip(self, command: c.SkipStep | c.Revive, operation: SkipOperation) -> c.Command:
+        return as_intervention(command, f"step {operation.step}", self._coordinator.cluster_level())
+
+    async def _skip(self, id: str, operation: SkipOperation, key: str) -> ExecutionView:
+        """A step that runs is not skipped: it is first taken out of the ready queues, so that it does not start."""
+        x = self._coordinator.replica.state.executions.get(id)
+        if x is None:
+            return await self._revive(id, operation, key)
+        if is_repetition(x, key):
+            return self._coordinator._view(x)
+        program = self._coordinator.replica.state.definitions[x.plan].program
+        step = self._step_index(program.plan, operation.step)
+        value = await self._coordinator.signals.prepare_replacement_result(
+            x, program, step, operation.value, operation.path
+        )
+        if x.plan != program.plan.hash:
+            raise Conflict(f"execution {id} has migrated meanwhile: ask again")
+        caller = current_caller()
+        by_admin = caller is None or caller.role == "admin"
+        check_skip(self._coordinator.replica.state, x, step, operation.path, by_admin=by_admin)
+        refusal = cannot_skip(x, program, step, operation.path)
+        if refusal is not None:
+            raise Conflict(refusal)
+        self._coordinator.authorizer.check_intervention(x.workflow_id)
+        segment = segment_of(program, step)
+        scope = scope_at(x, program, segment, operation.path)
+        assert scope is not None, "it can be skipped"
+        attempt = scope.attempts[segment]
+        leader = self._coordinator._leader
+        taken = None
+        if attempt.stage == Stage.ACTIVE:
+            attempt_key = (x.id, segment, scope.path, attempt.number)
+            taken = leader.set_aside(attempt_key)
+            if taken is None:
+                worker = leader.scheduler.worker_of(attempt_key)
+                at = f" at worker {worker.id}" if worker is not None else ""
+                raise Conflict(
+                    f"step {operation.step} runs{at}; only a step that waits or has failed is skipped"
+                )
+        (by, claimed_by), reason = self._coordinator.caller_names(operation.by), operation.reason
+        skip = c.SkipStep(id, step, operation.path, value, by, reason, key, claimed_by, times_migrated(x))
+        command = self._as_skip(skip, operation)
+        try:
+            x = await self._coordinator.propose(command, size=len(value) + len(by) + len(reason))
+        except NotFound:
+            return await self._revive(id, operation, key)  # it has ended meanwhile
+        finally:
+            if taken is not None:
+                leader.put_back(taken)
+        return self._coordinator._view(x)

@@ -1,0 +1,23 @@
+"""Values that people give in the place of an input or a result."""
+
+from __future__ import annotations
+
+from node.errors import RequestInvalid
+from node.language import codec
+from node.language.v2.steps.control import caught_error
+from node.values.encrypted_format import blank_opaque_values
+from node.values.references import ReferenceInvalid
+
+
+def check_replacement_value(value: bytes, bytes_max: int) -> None:
+    """Raises RequestInvalid."""
+    if len(value) > bytes_max:
+        raise RequestInvalid(f"the value has {len(value)} bytes (limit value_bytes_max)", status=400)
+    try:
+        decoded = codec.decode(blank_opaque_values(value))
+    except (codec.CodecError, ReferenceInvalid) as error:
+        raise RequestInvalid(f"the value cannot be read: {error}", status=400) from None
+    if caught_error(decoded) is not None:
+        raise RequestInvalid(
+            "an object of `error` and `failed_step` alone stands for a failure, not for a value"
+        )

@@ -1,0 +1,117 @@
+"""A client's call, from its commands to their answers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any, Final
+
+from node.caller import Caller
+from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.errors import (
+    Conflict,
+    NotFound,
+    Overloaded,
+    RequestInvalid,
+    StorageFull,
+    ThaiyyalError,
+    TooLarge,
+    Unavailable,
+)
+
+_JOIN_STATUS: Final = {  # what a membership is refused for -> HTTP status
+    "token_unknown": 403,
+    "token_expired": 403,
+    "token_used": 403,
+    "token_role": 403,
+    "member_exists": 409,
+    "member_removed": 403,
+    "member_role": 409,
+    "member_site": 409,
+    "member_unknown": 403,
+    "level_too_low": 409,
+}
+
+
+class PendingCall:
+    """A client's call with several parts, answered in applies; one future for all of it."""
+
+    __slots__ = ("_waits", "_watch", "accepted", "future", "remaining", "results")
+
+    def __init__(
+        self,
+        count: int,
+        loop: asyncio.AbstractEventLoop,
+        *,
+        waits: bool,
+        watch: Callable[[str, PendingCall, int], None] | None,
+    ) -> None:
+        self.results: list[Any] = [None] * count
+        self.accepted: dict[int, StartAccepted] = {}
+        self.remaining = count
+        self.future: asyncio.Future[None] = loop.create_future()
+        self._waits = waits
+        self._watch = watch
+
+    def settle(self, slot: int, result: Any) -> None:
+        """This part is decided."""
+        self.results[slot] = result
+        self.remaining -= 1
+        if not self.remaining and not self.future.done():
+            self.future.set_result(None)
+
+    def answer(self, slot: int, answer: CommandResponse) -> None:
+        """See Waiter: with `waits`, an accepted execution keeps the part open until it has ended."""
+        if (
+            self._waits
+            and type(answer) is StartAccepted
+            and answer.execution is not None
+            and not answer.execution.status
+        ):
+            self.accepted[slot] = answer
+            if self._watch is not None:
+                self._watch(answer.id, self, slot)
+            return
+        self.settle(slot, answer)
+
+    def on_execution_ended(self, slot: int) -> None:
+        """The execution of this part has ended."""
+        accepted = self.accepted.pop(slot, None)
+        if accepted is not None:
+            self.settle(slot, accepted)
+
+    def fail(self, slot: int, error: ThaiyyalError) -> None:
+        """See Waiter."""
+        self.settle(slot, error)
+
+    def stop_waiting(self) -> None:
+        """The client's patience is over: parts that are accepted are answered as they are."""
+        self._waits = False
+        for slot in list(self.accepted):
+            self.on_execution_ended(slot)
+
+
+def refusal_error(result: Any, by: Caller | None = None) -> ThaiyyalError:
+    """What a client is told when its command was refused. `by`: who asked."""
+    if isinstance(result, ThaiyyalError):
+        return result
+    if not isinstance(result, CommandRefused):
+        return Unavailable("the request was not carried out; try again")
+    if result.code == "overloaded":
+        return Overloaded(result.message, limit=result.limit, retry_after_s=result.retry_after_s)
+    if result.code == "payload_unknown":
+        return RequestInvalid(result.message, code=result.code)
+    if result.code == "too_large":
+        return TooLarge(result.message)
+    if result.code == "storage_full":
+        return StorageFull(result.message)
+    if result.code == "not_found":
+        return NotFound(result.message)
+    if result.code == "idempotency_key_reused":
+        used = result.message
+        if by is not None and by.asks:  # by an execution that may not be there for them
+            used = used.partition(" (execution ")[0]
+        return RequestInvalid(f"{used}; give this one another key", code=Conflict.code)
+    if result.code in _JOIN_STATUS:
+        return RequestInvalid(result.message, code=result.code, status=_JOIN_STATUS[result.code])
+    return Conflict(result.message)

@@ -1,0 +1,546 @@
+"""The leader's proposals: commands of a moment become one batch in the log, and its answers go to who waits."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections import deque
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from node.caller import Caller, LoggedCaller
+from node.coordinator.clock import ClusterClock
+from node.coordinator.run import commands as c
+from node.coordinator.settings import Settings
+from node.coordinator.state.effects import CommandResponse
+from node.coordinator.state.state import AttemptKey
+from node.errors import (
+    NotLeader,
+    OutcomeUnknown,
+    Overloaded,
+    RequestInvalid,
+    StorageFull,
+    ThaiyyalError,
+    TooLarge,
+    Unavailable,
+)
+from raft import errors as raft_errors
+
+log = logging.getLogger(__name__)
+
+_COMMAND_BYTES: Final = 150  # of a command without its values
+_CALLER_BYTES: Final = 150
+_SLOWER_SHARE: Final = 0.02
+"""Of a slower commit in the estimate: most of them have only waited for this process."""
+_ENCODING_ERRORS: Final = (ValueError, TypeError, OverflowError, msgspec.MsgspecError)
+"""Of a command that cannot be written, or not be read again."""
+
+
+class ProposalLog(Protocol):
+    """What the leader needs of raft."""
+
+    def propose_nowait(self, command: bytes) -> asyncio.Future[Any]:
+        """Committed and applied, or an error of raft.errors."""
+        ...
+
+
+class Waiter(Protocol):
+    """Somebody who wants the answer to a command."""
+
+    def answer(self, slot: int, answer: CommandResponse) -> None:
+        """Applied. Called inside apply: decide and note, no more."""
+        ...
+
+    def fail(self, slot: int, error: ThaiyyalError) -> None:
+        """Not applied, or not known."""
+        ...
+
+
+class CommitReceipt:
+    """Tells when everything that was submitted under it has taken effect, or needs no more commit.
+
+    Never tells when this node stops leading before that: then nobody here knows.
+    """
+
+    __slots__ = ("_on_done", "_pending")
+
+    def __init__(self, on_done: Callable[[], None]) -> None:
+        """`then` is called inside an apply, or inside `settle`: decide and note, no more."""
+        self._pending = 1  # whoever fills it: `settle` when all is submitted
+        self._on_done = on_done
+
+    def add(self) -> None:
+        """One more command."""
+        self._pending += 1
+
+    def settle(self) -> None:
+        """One command less."""
+        self._pending -= 1
+        if not self._pending:
+            self._on_done()
+
+
+class InboxItem(msgspec.Struct, gc=False):
+    """A command in the inbox. `first` goes before it into the same batch."""
+
+    command: c.Command
+    size: int
+    first: c.Command | None = None
+    waiter: Waiter | None = None
+    slot: int = 0
+    receipt: CommitReceipt | None = None
+    caller: LoggedCaller | None = None
+    guard: c.ClaimChangeRequest | None = None  # right before it
+
+
+def to_client_error(error: BaseException) -> ThaiyyalError:
+    """An error of the log as the API's clients see it."""
+    text = str(error)
+    if isinstance(error, raft_errors.NotLeader):
+        return NotLeader(text, leader_id=error.leader_id)
+    if isinstance(error, raft_errors.Overloaded):
+        return Overloaded(text, limit=error.limit, retry_after_s=error.retry_after_s)
+    if isinstance(error, raft_errors.StorageFull):
+        return StorageFull(text)
+    if isinstance(error, raft_errors.CommandTooLarge):
+        return TooLarge(text)
+    if isinstance(error, raft_errors.RaftError) and error.definite:
+        return Unavailable(text)
+    return OutcomeUnknown(text or "the request was interrupted; it may or may not have taken effect")
+
+
+class Proposer:
+    """Owner of the inbox, and of what is on its way into the log. Open while this node leads."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        clock: ClusterClock,
+        rng: random.Random,
+        later: Callable[[float, Callable[[], None]], object],
+        decode: Callable[[bytes], object],
+    ) -> None:
+        """`decode`: reads an entry as every replica does; raises for what none could."""
+        self._decode = decode
+        self._settings = settings
+        self.on_caller: Callable[[Caller], None] = lambda caller: None
+        """Called before each command that is submitted for a caller."""
+        self._clock = clock
+        self._rng = rng
+        self._later = later
+        self._loop = asyncio.get_running_loop()
+        self._log: ProposalLog | None = None
+        self._inbox: deque[InboxItem] = deque()
+        self._big: deque[InboxItem] = deque()  # each larger than an entry
+        self._inbox_bytes = 0
+        self._failed: list[
+            InboxItem
+        ] = []  # our own commands whose batch was refused; they go again in a moment
+        self._sent: dict[int, list[InboxItem]] = {}  # token -> what the batch was made of
+        self._parts: deque[_MultipartSender] = (
+            deque()
+        )  # batches too big for an entry; the first one is being sent
+        self._next_token = rng.getrandbits(56) << 6
+        self._pump_scheduled = False
+        self._timed = (-1, 0.0)  # token of a batch under way, and when it was proposed
+        self._commit_s = 0.0  # what disk and network take: near the least of the last commits
+        self.way_s = 0.0
+        """Of a commit, to another region and back; 0.0: a majority is here."""
+        self._far: dict[int, tuple[int, int]] = {}  # token -> (bytes, requests) of a batch on that way
+        self.far_requests = 0
+        """Commands on that way for which somebody waits: neither the inbox nor the state shows them."""
+        self._gap_ends_at = 0.0
+        self._waits_for_gap = False
+        self.relief_s: Callable[[], float | None] = _no_successor
+        """In how many seconds a voter with room leads, should this disk be full; None: not soon."""
+        self.proposals_total = 0
+        self.commands_total = 0
+
+    def open(self, journal: ProposalLog) -> None:
+        """This node leads, with this log."""
+        self._log = journal
+        self._clear()
+
+    def close(self) -> None:
+        """It does not any more: tell who waits."""
+        self._log = None
+        error = NotLeader("this node does not lead any more; nothing was accepted")
+        for item in (*self._inbox, *self._big):
+            if item.waiter is not None:
+                item.waiter.fail(item.slot, error)
+        in_parts = list(self._parts)
+        self._clear()
+        for batch in in_parts:
+            batch.stop()
+
+    def _clear(self) -> None:
+        self._inbox.clear()
+        self._big.clear()
+        self._failed.clear()
+        self._inbox_bytes = 0
+        self._parts.clear()
+        self._waits_for_gap = False  # its timer ends with the office
+
+    @property
+    def inbox_commands(self) -> int:
+        """Commands waiting for their batch."""
+        return len(self._inbox) + len(self._big) + len(self._failed)
+
+    @property
+    def commands_pending(self) -> int:
+        """Commands that are not applied yet."""
+        return self.inbox_commands + sum(map(len, self._sent.values()))
+
+    @property
+    def inbox_bytes(self) -> int:
+        """About the bytes of these."""
+        return self._inbox_bytes
+
+    def submit(
+        self,
+        command: c.Command,
+        *,
+        size: int = 0,
+        first: c.Command | None = None,
+        waiter: Waiter | None = None,
+        slot: int = 0,
+        receipt: CommitReceipt | None = None,
+        caller: Caller | None = None,
+    ) -> None:
+        """Propose with the next batch. `size`: bytes of the values in it; `caller`: who asked, for the audit log.
+
+        Without a waiter it is proposed until it is in the log, or this node does not lead any more; `receipt` is
+        settled when it has taken effect.
+        """
+        if self._log is None:
+            if waiter is not None:
+                waiter.fail(slot, NotLeader("this node does not lead; nothing was accepted"))
+            return
+        guard, known = None, None
+        if caller is not None:
+            if caller.carries and command.audit_description() is not None:  # the others are on the way to it
+                guard = c.ClaimChangeRequest(caller.tenant, caller.carries, caller.carrier)
+            if not isinstance(command, c.Signal):  # The groups of an approver are never stored.
+                self.on_caller(caller)
+            known = caller.as_logged()
+            size += _CALLER_BYTES
+        size += _COMMAND_BYTES
+        item = InboxItem(command, size, first, waiter, slot, receipt, known, guard)
+        if receipt is not None:
+            receipt.add()
+        self._inbox_bytes += item.size
+        if item.size > self._settings.entry_bytes_max:
+            self._big.append(item)
+        else:
+            self._inbox.append(item)
+        if not self._pump_scheduled:
+            self.schedule()
+
+    def schedule(self) -> None:
+        """Propose what waits, when this turn of the loop is over."""
+        if not self._pump_scheduled and self._log is not None:
+            self._pump_scheduled = True
+            self._loop.call_soon(self._pump)
+
+    def _pump(self) -> None:
+        """Propose what waits, unless enough is under way."""
+        self._pump_scheduled = False
+        settings = self._settings
+        in_flight_max = 1 if self._commit_s < settings.quick_commit_s else settings.proposals_max
+        if self.way_s > settings.quick_commit_s:
+            in_flight_max = self._cross_region_window()
+        while (
+            self._log is not None
+            and self._inbox
+            and len(self._sent) - len(self._parts) < in_flight_max
+            and len(self._parts) < settings.proposals_max  # or they pile up, and no limit counts them
+        ):
+            if (
+                self._inbox_bytes <= settings.entry_bytes_max
+                and len(self._inbox) <= settings.entry_commands_max
+            ):
+                items = [*self._inbox]
+                self._inbox.clear()
+            else:
+                items = self._take_batch()
+            self._propose(items)
+        if self._log is not None and self._big and not self._parts:
+            self._propose([self._big.popleft()])
+
+    def _cross_region_window(self) -> int:
+        """One more after each gap, and those that are full anyway. Without gaps a crowd would use up the window in a
+        moment, and the next ones would wait a round trip for room."""
+        settings, now = self._settings, self._loop.time()
+        in_flight = len(self._sent) - len(self._parts)
+        more = max(
+            self._inbox_bytes // settings.entry_bytes_max, len(self._inbox) // settings.entry_commands_max
+        )
+        if self._inbox and (now >= self._gap_ends_at or in_flight < settings.proposals_max):
+            self._gap_ends_at = now + max(settings.far_gap_s, 2 * self.way_s / settings.far_proposals_max)
+            more += 1
+        elif self._inbox and not self._waits_for_gap:
+            self._waits_for_gap = True
+            self._later(self._gap_ends_at - now, self._end_gap)
+        free_bytes = settings.far_bytes_max - sum([size for size, _ in self._far.values()])
+        fitting = free_bytes // settings.entry_bytes_max
+        return min(in_flight + min(more, fitting), settings.far_proposals_max)
+
+    def _end_gap(self) -> None:
+        self._waits_for_gap, self._gap_ends_at = False, 0.0
+        self.schedule()
+
+    def _take_batch(self) -> list[InboxItem]:
+        """At least one, out of the inbox."""
+        items = [self._inbox.popleft()]
+        size = items[0].size
+        while self._inbox and len(items) < self._settings.entry_commands_max:
+            size += self._inbox[0].size
+            if size > self._settings.entry_bytes_max:
+                break
+            items.append(self._inbox.popleft())
+        return items
+
+    def _propose(self, items: list[InboxItem]) -> None:
+        self._inbox_bytes -= sum([item.size for item in items])
+        token = self._next_token
+        self._next_token += 1
+        now, chance = self._clock.now(), self._rng.random()
+        try:
+            commands, data = self._encode_batch(now, chance, token, items)
+        except _ENCODING_ERRORS:  # one of them; the others must not suffer for it
+            items = [item for item in items if self._is_encodable(item)]
+            if not items:
+                return
+            commands, data = self._encode_batch(now, chance, token, items)
+        self._sent[token] = items
+        self.proposals_total += 1
+        self.commands_total += len(commands)
+        if len(data) <= self._settings.entry_bytes_max * 17 // 16:  # sizes are estimates; an entry has room
+            if self._timed[0] not in self._sent:
+                self._timed = (token, self._loop.time())
+            if self.way_s:
+                requests = sum([item.waiter is not None for item in items])
+                self._far[token] = (len(data), requests)
+                self.far_requests += requests
+            self._send(token, data)
+        else:
+            self._parts.append(
+                _MultipartSender(self, token, data, self._settings.entry_bytes_max, self._settings.parts_max)
+            )
+            if len(self._parts) == 1:
+                self._parts[0].start()
+
+    def _encode_batch(
+        self, now: float, chance: float, token: int, items: Iterable[InboxItem]
+    ) -> tuple[list[c.Command], bytes]:
+        """A batch of them. Raises one of _UNFIT: the bytes are read here, ahead of their commit. Types are not checked
+        when they are written, and an entry that is committed and cannot be read ends every replica."""
+        commands: list[c.Command] = []
+        callers: list[tuple[int, LoggedCaller]] = []
+        for item in items:
+            if item.first is not None:
+                commands.append(item.first)
+            if item.guard is not None:
+                commands.append(item.guard)
+            if item.caller is not None:
+                callers.append((len(commands), item.caller))
+            commands.append(item.command)
+        data = c.encode(c.Batch(now, chance, token, commands, callers))
+        self._decode(data)
+        return commands, data
+
+    def _is_encodable(self, item: InboxItem) -> bool:
+        """Can this be in the log? What cannot is refused, a report of it becomes a loss of its attempt."""
+        try:
+            self._encode_batch(0.0, 0.0, 0, [item])
+        except _ENCODING_ERRORS as error:
+            command = item.command
+            log.error(
+                "a command cannot be written to the log",
+                extra={
+                    "event": "coordinator.unencodable",
+                    "command": type(command).__name__,
+                    "error": str(error),
+                },
+            )
+            if item.waiter is not None:
+                text = f"the request has a value that cannot be stored: {error}"
+                item.waiter.fail(item.slot, RequestInvalid(text))
+            elif isinstance(command, c.Completed | c.Lost):
+                key = (command.id, command.segment, command.path, command.attempt)
+                lost = c.Lost(*key, "result_invalid", "its report cannot be stored", True)
+                self.submit(lost, receipt=item.receipt)
+            if item.receipt is not None:
+                item.receipt.settle()
+            return False
+        return True
+
+    def _end_of_parts(self, token: int) -> None:
+        """If this was the batch being sent in parts, the next such one may go: replicas gather one at a time."""
+        if self._parts and self._parts[0].token == token:
+            self._parts.popleft()
+            if self._parts:
+                self._loop.call_soon(self._parts[0].start)
+
+    def _send(self, token: int, data: bytes) -> None:
+        assert self._log is not None, "only a leader proposes"
+        try:
+            future = self._log.propose_nowait(data)
+        except raft_errors.RaftError as error:
+            self.proposal_failed(token, error)
+            return
+        future.add_done_callback(lambda done: self._on_proposal_done(token, done))
+
+    def propose_part(self, data: bytes) -> asyncio.Future[Any]:
+        """For `_Parts`. Raises RaftError."""
+        if self._log is None:
+            raise raft_errors.NotLeader("this node does not lead any more")
+        return self._log.propose_nowait(data)
+
+    def _on_proposal_done(self, token: int, future: asyncio.Future[Any]) -> None:
+        error = raft_errors.OutcomeUnknown("cancelled") if future.cancelled() else future.exception()
+        if error is not None:
+            self.proposal_failed(token, error)
+
+    def proposal_failed(self, token: int, error: BaseException) -> None:
+        """A batch was not applied, or it is not known whether. Clients are told; our own commands go again: reports,
+        timers and losses are fenced, so a repetition does no harm."""
+        items = self._sent.pop(token, None)
+        if items is None:
+            return
+        if token in self._far:
+            self.far_requests -= self._far.pop(token)[1]
+        self._end_of_parts(token)
+        refusal = to_client_error(error)
+        if isinstance(refusal, StorageFull):
+            refusal = self.disk_full_error(refusal.message)
+        again: list[InboxItem] = []
+        for item in items:
+            if item.waiter is not None:
+                item.waiter.fail(item.slot, refusal)
+            else:
+                again.append(item)
+        if isinstance(error, raft_errors.NotLeader | raft_errors.Stopped) or self._log is None:
+            return
+        if again:
+            if not self._failed:
+                self._later(self._settings.retry_s, self._submit_again)
+            self._failed += again
+            self._inbox_bytes += sum([item.size for item in again])
+        self.schedule()
+
+    def disk_full_error(self, problem: str) -> ThaiyyalError:
+        """What a client is told when this disk is full: to come back once another node leads, if one will soon."""
+        relief_s = self.relief_s()
+        if relief_s is None:
+            return StorageFull(problem)
+        text = f"{problem}. Another node takes over in about {relief_s:.0f} s"
+        return Overloaded(text, limit="leader_disk", retry_after_s=relief_s)
+
+    def _submit_again(self) -> None:
+        items, self._failed = self._failed, []
+        for item in items:
+            (self._big if item.size > self._settings.entry_bytes_max else self._inbox).append(item)
+        self.schedule()
+
+    def pending_outcomes(self) -> set[AttemptKey]:
+        """Attempts whose end is about to be committed."""
+        keys: set[AttemptKey] = set()
+        for items in (self._inbox, self._big, self._failed, *self._sent.values()):
+            for item in items:
+                command = item.command
+                if isinstance(command, c.Completed | c.Lost | c.Withdrawn | c.AttemptWithheld):
+                    keys.add((command.id, command.segment, command.path, command.attempt))
+                elif isinstance(command, c.ParkAttempts):
+                    keys.update(command.attempts)
+        return keys
+
+    def pending_outcomes_from(self, nodes: Collection[str]) -> set[AttemptKey]:
+        """Of these, the ones that may have run at one of those nodes."""
+        return {
+            (command.id, command.segment, command.path, command.attempt)
+            for items in (self._inbox, self._big, self._failed, *self._sent.values())
+            for item in items
+            if isinstance(command := item.command, c.Completed | c.Lost)
+            and (command.node is None or command.node in nodes)
+        }
+
+    def take(self, token: int) -> list[InboxItem] | None:
+        """The batch is applied: what it was made of, if it was proposed here."""
+        if token == self._timed[0]:
+            slower_s = self._loop.time() - self._timed[1] - self._commit_s
+            self._commit_s += slower_s if slower_s < 0 else slower_s * _SLOWER_SHARE
+        if token in self._far:
+            self.far_requests -= self._far.pop(token)[1]
+        return self._sent.pop(token, None)
+
+    def notify_waiters(self, token: int, items: list[InboxItem], answers: list[CommandResponse]) -> None:
+        """Tell everybody who waits for a command of this batch."""
+        position = 0
+        for item in items:
+            position += (item.first is not None) + (item.guard is not None)
+            if item.waiter is not None:
+                item.waiter.answer(item.slot, answers[position])
+            elif item.receipt is not None:
+                item.receipt.settle()
+            position += 1
+        self._end_of_parts(token)
+        if self._inbox or self._big:
+            self.schedule()
+
+
+def _no_successor() -> None:
+    """Nobody would lead in the place of this node."""
+
+
+class _MultipartSender:
+    """Sends one batch that is too big for an entry, a few parts at a time."""
+
+    def __init__(self, proposer: Proposer, token: int, data: bytes, part_bytes_max: int, window: int) -> None:
+        self._proposer = proposer
+        self.token = token
+        count = -(-len(data) // part_bytes_max)
+        size = -(-len(data) // count)
+        self._parts = [
+            c.BatchPart(token, index, count, data[index * size : (index + 1) * size])
+            for index in range(count)
+        ]
+        self._window = window
+        self._next = 0
+        self._in_flight = 0
+        self._failed = False
+
+    def start(self) -> None:
+        """Send the first ones; the rest follows as they are committed."""
+        while not self._failed and self._next < len(self._parts) and self._in_flight < self._window:
+            part = self._parts[self._next]
+            self._next += 1
+            try:
+                future = self._proposer.propose_part(c.encode(part))
+            except raft_errors.RaftError as error:
+                self._fail(error)
+                return
+            self._in_flight += 1
+            future.add_done_callback(self._done)
+
+    def stop(self) -> None:
+        """This node leads no more. What has been sent as a whole may still take effect: its futures tell."""
+        if self._next < len(self._parts):
+            self._fail(raft_errors.NotLeader("this node does not lead any more; nothing was accepted"))
+
+    def _done(self, future: asyncio.Future[Any]) -> None:
+        self._in_flight -= 1
+        error = raft_errors.OutcomeUnknown("cancelled") if future.cancelled() else future.exception()
+        if error is not None:
+            self._fail(error)
+        else:
+            self.start()
+
+    def _fail(self, error: BaseException) -> None:
+        """Nothing more is sent. Without all of its parts a batch has no effect, so a definite error stays one."""
+        if not self._failed:
+            self._failed = True
+            self._proposer.proposal_failed(self.token, error)

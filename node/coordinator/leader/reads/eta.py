@@ -1,0 +1,311 @@
+"""When something under way is expected to end, by its usual times. Every range holds 80 of 100, in cluster time.
+
+Reads of an execution, schedules and budgets ask `Expectations.end_of`; drains and hedging ask `times_of` a task.
+None of them waits, and each gets None where next to nothing is known. Starting and running an execution asks nothing.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from node.coordinator.leader.reads.duration_cache import DurationCache, DurationDetail, DurationStats
+from node.coordinator.leader.workers.task_builder import task_for
+from node.coordinator.prediction.remaining_time import OpenStep, open_steps_max, time_left
+from node.coordinator.prediction.run_sample import runs_min
+from node.coordinator.prediction.step_stats import DurationQuantiles
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.journal import EntryKind
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    Scope,
+    SegmentPhase,
+    Stage,
+    State,
+    scopes_of,
+)
+from node.worker.runtime.usage import task_input_size
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+log = logging.getLogger(__name__)
+
+_T = TypeVar("_T")
+
+EtaRange = tuple[float, float]
+"""The earliest and the latest."""
+
+FETCH_AGE_MIN_S: Final = 0.5
+"""Nothing is fetched for the sake of what is younger: it may well have ended before that is here."""
+expectations_per_s_max: Final = 20
+expectations_at_once_max: Final = 30
+"""Expected ends that the leader works out, 2 to 6 ms each; further answers go without one."""
+_TIME_SHARE_MAX: Final = 0.1
+"""Where they take longer, as on a busy machine, it works out as many as take this part of its time."""
+expected_tasks_max: Final = 200
+"""Of a node that drains: with more, it is not told when it will be empty."""
+_CACHED_MAX: Final = 1000
+_CACHE_TTL_SHARE: Final = 0.02
+_CACHE_TTL_RANGE_S: Final = (0.5, 10.0)
+"""While nothing happens, a range is told again for this part of the time that is left; that there is none, of the time
+that has passed."""
+_HORIZON_S: Final = 10 * 366 * 86_400.0  # no history tells of what lies beyond
+_TAIL: Final = 0.1
+_SLOWER_SAMPLES_MIN: Final = 5  # attempts that took longer than one under way has so far
+_PAUSED_STAGES: Final = frozenset({Stage.HELD, Stage.DEAD, Stage.BREAKPOINT, Stage.BREAKER})
+_TO_RUN: Final = frozenset({Stage.QUEUED, Stage.ACTIVE})
+
+
+class _CachedEta(NamedTuple):
+    fingerprint: object
+    until: float
+    end: EtaRange | None
+
+
+class EtaEstimator:
+    """Of one leader."""
+
+    def __init__(self, leader: Leader) -> None:
+        self._leader = leader
+        self.durations = DurationCache(lambda: leader.cluster_time)
+        self._cache: dict[str, _CachedEta] = {}
+        self._tokens = float(expectations_at_once_max)
+        self._refilled_at = 0.0
+        self.has_rules = _has_no_rules
+        """Of a tenant: then one who may read a workflow need not know the times of others."""
+
+    def end_of(self, x: Execution, wall: float) -> EtaRange | None:
+        """None also for one that has ended, is ending, or is held until somebody acts. `wall`: the time of day."""
+        leader = self._leader
+        if x.status or not leader.is_leading or _is_stopped(x):
+            return None
+        now, state = leader.cluster_time, leader.state
+        usual = self.durations.get(x, fetch=now - x.created_at >= FETCH_AGE_MIN_S)
+        if usual is None or usual.executions < runs_min:
+            return None
+
+        def compute() -> EtaRange | None:
+            program = state.definitions[x.plan].program
+            return None if is_blocked(state, x) else expected_end(x, program, usual, now=now, wall=wall)
+
+        fingerprint = x.number, len(x.journal), len(state.paused_queues)
+        return self._cached_or_compute(x.id, fingerprint, compute, age_s=now - x.created_at)
+
+    def times_of(
+        self, ready: ReadyAttempt, *, fetch: bool = True, by_size: bool = True
+    ) -> DurationQuantiles | None:
+        """Of its task in a runner: with an input of about that size, else of its step. Never those of other steps."""
+        usual = self.durations.get(ready.execution, DurationDetail.STEPS, fetch=fetch)
+        if usual is None:
+            return None
+        step = ready.program.last_steps[ready.attempt.segment]
+        return usual.tasks.times(
+            step, "", _size_of(ready) if by_size and step in usual.tasks.by_size else None
+        )
+
+    def longer_than(
+        self, x: Execution, scope: Scope, attempt: Attempt
+    ) -> tuple[float, DurationQuantiles] | None:
+        """The share of earlier ones that were over sooner than this, which runs or waits for a signal or a child. The
+        times may be those of its type, and then have to be told as that."""
+        return _or_none(lambda: self._longer_than(x, scope, attempt))
+
+    def _longer_than(
+        self, x: Execution, scope: Scope, attempt: Attempt
+    ) -> tuple[float, DurationQuantiles] | None:
+        leader = self._leader
+        program = leader.state.definitions[x.plan].program
+        ready = ReadyAttempt(x, scope, attempt, attempt.number, program)
+        runs = attempt.stage in _TO_RUN
+        open_s = self.ran_s(ready) if runs else leader.cluster_time - attempt.since
+        usual = (
+            None
+            if open_s < FETCH_AGE_MIN_S
+            else self.durations.get(x, DurationDetail.TYPES if runs else DurationDetail.RUNS)
+        )
+        if usual is None:
+            return None
+        step, type = program.last_steps[attempt.segment], program.last_types[attempt.segment]
+        times = self.times_of(ready) if runs else usual.waits.times(step)
+        if times is None and runs and len(program.segments[attempt.segment].steps) == 1:
+            times = usual.tasks.times(step, type)
+            if times is None and not self.has_rules(x.tenant):
+                times = usual.types.times(step, type)
+        return None if times is None else (times.longer_than(open_s), times)
+
+    def empty_at(self, worker_id: str, *, by: float | None = None) -> EtaRange | None:
+        """When the last of the tasks that a worker has will have ended. `by`: it is taken away then."""
+        worker = self._leader.scheduler.workers.get(worker_id)
+        if worker is None or len(worker.running) > expected_tasks_max:
+            return None
+
+        def compute() -> EtaRange | None:
+            tasks = [(self.times_of(ready), self.ran_s(ready)) for ready in worker.running.values()]
+            known = [(times, ran_s) for times, ran_s in tasks if times is not None]
+            left = time_until_all_end(known) if known and len(known) == len(tasks) else None
+            now = self._leader.cluster_time
+            limit = math.inf if by is None or by < now else by
+            return None if left is None else (min(now + left[0], limit), min(now + left[1], limit))
+
+        return self._cached_or_compute(
+            f"worker {worker_id}", (len(worker.running), by, self.durations.bytes), compute, age_s=0.0
+        )
+
+    def ran_s(self, ready: ReadyAttempt) -> float:
+        """At most. Of what another leader has handed out it is only known since when it is ready."""
+        leader, attempt = self._leader, ready.attempt
+        key = (ready.execution.id, attempt.segment, ready.scope.path, attempt.number)
+        worker = leader.scheduler.worker_of(key)
+        handed = worker.dispatched.get(key) if worker is not None else None
+        return leader.loop_time - handed[0] if handed is not None else leader.cluster_time - attempt.since
+
+    def _cached_or_compute(
+        self, key: str, fingerprint: object, compute: Callable[[], EtaRange | None], *, age_s: float
+    ) -> EtaRange | None:
+        """What was told a moment ago, if it `stands` as then; else `work`, if readers have any of their share left."""
+        now, cached = self._leader.cluster_time, self._cache.get(key)
+        if cached is not None and cached.fingerprint == fingerprint and now < cached.until:
+            return cached.end
+        if not self._has_budget(now):
+            return None
+        end = _or_none(compute)
+        self._tokens -= max(1.0, (self._leader.cluster_time - now) * expectations_per_s_max / _TIME_SHARE_MAX)
+        ttl_s = min(
+            max((age_s if end is None else end[1] - now) * _CACHE_TTL_SHARE, _CACHE_TTL_RANGE_S[0]),
+            _CACHE_TTL_RANGE_S[1],
+        )
+        self._cache.pop(key, None)
+        self._cache[key] = _CachedEta(fingerprint, now + ttl_s, end)
+        if len(self._cache) > _CACHED_MAX:
+            del self._cache[next(iter(self._cache))]
+        return end
+
+    def _has_budget(self, now: float) -> bool:
+        earned = max(now - self._refilled_at, 0.0) * expectations_per_s_max
+        self._tokens, self._refilled_at = min(self._tokens + earned, expectations_at_once_max), now
+        return self._tokens >= 1
+
+
+def _or_none(compute: Callable[[], _T | None]) -> _T | None:
+    """A read is worth more than its prediction."""
+    try:
+        return compute()
+    except Exception:
+        about = {"event": "coordinator.end_unknown"}
+        log.exception("a prediction cannot be worked out, by a fault of ours", extra=about)
+        return None
+
+
+def _is_stopped(x: Execution) -> bool:
+    return x.paused is not None or bool(x.gate or x.is_migrating or x.ending)
+
+
+def is_blocked(state: State, x: Execution) -> bool:
+    """How long it takes is up to somebody, or to something that no history tells of; the same for its children."""
+    if _is_stopped(x):
+        return True
+    queues = state.definitions[x.plan].program.queues
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            stage = attempt.stage
+            if stage in _PAUSED_STAGES or (
+                stage in _TO_RUN and queues[attempt.segment] in state.paused_queues
+            ):
+                return True
+            child = state.executions.get(attempt.name or "") if stage == Stage.CHILD else None
+            if child is not None and not child.gate and not child.ending and is_blocked(state, child):
+                return True
+    return False
+
+
+def expected_end(
+    x: Execution, program: Program, usual: DurationStats, *, now: float, wall: float
+) -> EtaRange | None:
+    """Pure. By the steps that are open, and for how long, and by those that have ended."""
+    began_at, scheduled_at = _start_times(x)
+    open, least_s = [], 0.0
+    for attempt in sorted(x.attempts.values(), key=lambda each: scheduled_at.get(each.segment, now))[
+        :open_steps_max
+    ]:
+        each = _open_step(x, program, attempt, now - scheduled_at.get(attempt.segment, attempt.since))
+        due_s = attempt.due - (wall if attempt.wall else now)
+        if attempt.stage in (Stage.TIMER, Stage.BACKOFF, Stage.RATE):
+            least_s = max(least_s, due_s)
+        open.append(each._replace(due_s=due_s) if attempt.stage == Stage.TIMER else each)
+    done = [
+        program.last_steps[segment]
+        for segment in scheduled_at
+        if x.phases[program.local[segment]] & PHASE_MASK in (SegmentPhase.DONE, SegmentPhase.FAILED)
+    ]
+    left = time_left(usual.runs, now - began_at, open, done)
+    if left is None or not least_s <= left.high_s < _HORIZON_S:
+        return None
+    limit = max(x.deadline, now) if x.deadline else math.inf
+    return min(now + max(left.low_s, least_s), limit), min(now + left.high_s, limit)
+
+
+def time_until_all_end(tasks: Sequence[tuple[DurationQuantiles, float]]) -> EtaRange | None:
+    """Pure. Seconds until all have ended, of (usual times, how long it has run). None: hardly any took as long as one
+    of them has."""
+    percentiles = [times.longer_than(ran_s) for times, ran_s in tasks]
+    if any(
+        (1 - share) * times.count < _SLOWER_SAMPLES_MIN
+        for (times, _), share in zip(tasks, percentiles, strict=True)
+    ):
+        return None
+
+    def all_ended(after_s: float) -> float:
+        return math.prod(
+            (times.longer_than(ran_s + after_s) - share) / (times.longer_than(math.inf) - share)
+            for (times, ran_s), share in zip(tasks, percentiles, strict=True)
+        )
+
+    def after(chance: float) -> float:
+        low_s, high_s = 0.0, max(times.quantile_s(1.0) - ran_s for times, ran_s in tasks)
+        for _ in range(16):
+            middle_s = (low_s + high_s) / 2
+            low_s, high_s = (middle_s, high_s) if all_ended(middle_s) < chance else (low_s, middle_s)
+        return high_s
+
+    return after(_TAIL), after(1 - _TAIL)
+
+
+def _start_times(x: Execution) -> tuple[float, dict[int, float]]:
+    """When it was accepted, or brought back by a retry; and when each task outside of loops had its first turn."""
+    began_at, scheduled_at = x.created_at, dict[int, float]()
+    for entry in [entry for entry in x.journal if not entry.path]:
+        if entry.kind == EntryKind.FINISHED:
+            began_at = math.inf
+            scheduled_at = {segment: at for segment, at in scheduled_at.items() if segment not in x.attempts}
+        elif entry.kind == EntryKind.SCHEDULED and entry.segment >= 0:
+            began_at = min(began_at, entry.at)
+            scheduled_at.setdefault(entry.segment, max(entry.at, x.created_at))
+    return max(began_at, x.created_at) if began_at < math.inf else x.created_at, scheduled_at
+
+
+def _open_step(x: Execution, program: Program, attempt: Attempt, for_s: float) -> OpenStep:
+    step, loop = program.last_steps[attempt.segment], attempt.loop
+    if loop is not None and not is_open_ended(program, attempt.segment):
+        return OpenStep(step, for_s, len(loop.items), loop.done, loop.max_concurrency or len(loop.items))
+    if attempt.stage in _TO_RUN and attempt.resume is None and program.segments[attempt.segment].body is None:
+        return OpenStep(step, for_s, _size_of(ReadyAttempt(x, x, attempt, attempt.number, program)))
+    return OpenStep(step, for_s)
+
+
+def is_open_ended(program: Program, segment: int) -> bool:
+    """A loop of which nobody knows beforehand how many rounds it has."""
+    return program.plan.step_types[program.segments[segment].steps[0]] == "while_loop"
+
+
+def _size_of(ready: ReadyAttempt) -> int:
+    return task_input_size(task_for(ready, None))
+
+
+def _has_no_rules(tenant: str) -> bool:
+    return False

@@ -1,0 +1,407 @@
+"""What readers get: the live state, then what has just ended, then history.db."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextvars import ContextVar
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.authorization.permissions import Permission
+from node.caller import RECOVERY, acting_as, current_caller
+from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionPage, ExecutionSummary, ExecutionView
+from node.coordinator.leader.pending_call import PendingCall
+from node.coordinator.leader.reads.eta import FETCH_AGE_MIN_S, EtaRange
+from node.coordinator.leader.reads.views import (
+    IsRunning,
+    nobody_runs,
+    status_of,
+    summary_from_history,
+    summary_of,
+    view_of,
+)
+from node.coordinator.state.effects import StartAccepted
+from node.coordinator.state.executions.journal import JournalExpander
+from node.coordinator.state.state import Execution, decode_control, decode_execution
+from node.coordinator.state.store.history import HistoryFilter
+from node.coordinator.state.store.history_copy import decode_record
+from node.errors import NotFound, OutcomeUnknown, RequestInvalid, ThaiyyalError
+from node.language.messages import ControlPlan
+from node.tenants import visible_tenant
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_NO_NUMBER: Final = 1 << 62
+_EVENTS_AT_ONCE: Final = 2000  # of a history, between two turns of the loop
+_LIST_SLICE: Final = 1000  # executions that a list looks at in one turn of the loop: about 3 ms
+
+running_per_leader: Final[ContextVar[IsRunning | None]] = ContextVar("thaiyyal_said_to_run", default=None)
+"""For a read at a replica that does not lead: which attempts are with workers, by the leader's word."""
+
+
+def view(coordinator: Coordinator, x: Execution, *, steps: bool = False) -> ExecutionView:
+    """Of a live execution, or one that has ended and is still in memory."""
+    definition = coordinator.replica.state.definitions.get(x.plan)
+    if definition is not None:
+        plan = definition.plan
+    else:
+        ended = coordinator.stores.ended_in_memory(x.id)
+        if ended is None:  # its end, and that of its definition, came with a snapshot
+            raise OutcomeUnknown(f"this node was brought up to date; ask again for execution {x.id}")
+        plan = ended.definition.plan
+    return view_of(x, plan, nobody_runs if x.status else coordinator._is_running, steps=steps)
+
+
+def live_execution(coordinator: Coordinator, execution_id: str) -> Execution | None:
+    """None when it does not live. Raises NotFound for one of another tenant, as for one that never was."""
+    x = coordinator.replica.state.executions.get(execution_id)
+    if x is not None:
+        _check_access(coordinator, x)
+    return x
+
+
+def _check_access(coordinator: Coordinator, x: Execution) -> None:
+    """Raises NotFound for one that is not there for the caller, and Forbidden for what he may not do to it."""
+    caller = current_caller()
+    if caller is None:
+        return
+    if caller.tenant != x.tenant:
+        raise _not_found(x.id)
+    if not caller.asks:  # its tenant has no rules
+        return
+    try:
+        coordinator.authorizer.check_workflow(x.workflow_id)
+    except NotFound:
+        raise _not_found(x.id) from None
+
+
+def _recheck_access(coordinator: Coordinator, x: Execution) -> None:
+    """For a stream: rules and roles may have changed since it began, and there may have been none then."""
+    caller = current_caller()
+    if (
+        caller is not None
+        and caller.method != RECOVERY
+        and coordinator.authorizer.has_rules_or_grants(caller.tenant)
+    ):
+        caller = replace(caller, asks=Permission.READ.value)
+    with acting_as(caller):
+        _check_access(coordinator, x)
+
+
+def _not_found(execution_id: str) -> NotFound:
+    return NotFound(f"no execution {execution_id!r} is known")
+
+
+async def any_view(coordinator: Coordinator, execution_id: str) -> ExecutionView:
+    """Of an execution, live or ended, as it is here."""
+    x = live_execution(coordinator, execution_id)
+    return coordinator._view(x) if x is not None else await coordinator._ended_view(execution_id)
+
+
+async def any_execution(coordinator: Coordinator, execution_id: str) -> Execution:
+    """Live or ended."""
+    return (await coordinator.live_or_ended(execution_id))[0]
+
+
+async def ended_view(coordinator: Coordinator, execution_id: str, *, steps: bool = False) -> ExecutionView:
+    """Of an execution that is not live. Raises NotFound."""
+    x, plan = await coordinator._ended(execution_id)
+    return view_of(x, plan, nobody_runs, steps=steps)
+
+
+async def read_ended(coordinator: Coordinator, execution_id: str) -> tuple[Execution, ControlPlan]:
+    """An execution that is not live. Raises NotFound."""
+    ended = coordinator.stores.ended_in_memory(execution_id)
+    if ended is not None:
+        _check_access(coordinator, ended.execution)
+        return ended.execution, ended.definition.plan
+    record = await coordinator.stores.read_history(lambda history: history.record(execution_id))
+    if record is None and not coordinator.history_complete and coordinator.fetch_record is not None:
+        found = await coordinator.fetch_record(execution_id)
+        record = decode_record(found) if found else None
+    return _from_record(coordinator, execution_id, record)
+
+
+def _from_record(
+    coordinator: Coordinator, execution_id: str, record: tuple[bytes, bytes] | None
+) -> tuple[Execution, ControlPlan]:
+    x = decode_execution(record[0]) if record is not None else None
+    if record is None or x is None:
+        raise _not_found(execution_id)
+    _check_access(coordinator, x)
+    return x, decode_control(record[1])
+
+
+async def get(
+    coordinator: Coordinator,
+    execution_id: str,
+    *,
+    steps: bool = False,
+    wait_s: float = 0.0,
+    stale: bool = False,
+    expects: bool = True,
+) -> ExecutionView:
+    """See Engine. `stale`: what this replica knows, without asking the leader. `expects`: with its expected end,
+    unless the reader waits for the real one, or it has only just begun."""
+    await coordinator.read_barrier(stale=stale)
+    x = live_execution(coordinator, execution_id)
+    if x is None:
+        return await coordinator._ended_view(execution_id, steps=steps)
+    if wait_s > 0:
+        call = PendingCall(1, coordinator._loop, waits=True, watch=coordinator._watch)
+        call.answer(0, StartAccepted(execution_id, x))
+        await coordinator._wait(call, wait_s)
+        if isinstance(call.results[0], ThaiyyalError):
+            raise call.results[0]
+        if not x.status:  # the time is over, or a snapshot has replaced the state
+            live = live_execution(coordinator, execution_id)
+            if live is None:
+                return await coordinator._ended_view(execution_id, steps=steps)
+            x = live
+    found = coordinator._view(x, steps=steps)
+    if (
+        not expects
+        or wait_s > 0
+        or x.status
+        or coordinator.cluster_clock.now() - x.created_at < FETCH_AGE_MIN_S
+    ):
+        return found
+    end = expected_end(coordinator, x)
+    return found if end is None else replace(found, expected_end=end)
+
+
+def expected_end(coordinator: Coordinator, x: Execution) -> EtaRange | None:
+    """For a caller who may read it. See `Expectations.end_of`."""
+    return coordinator.leader.eta.end_of(x, coordinator.consensus_wall_time())
+
+
+async def get_many(
+    coordinator: Coordinator, requests: Sequence[tuple[str, bool]]
+) -> list[ExecutionView | ThaiyyalError]:
+    """As `get` of each (id, with its steps?), as they are here; history.db is asked once."""
+
+    def is_in_memory(id: str) -> bool:
+        return (
+            id in coordinator.replica.state.executions or coordinator.stores.ended_in_memory(id) is not None
+        )
+
+    ids = [id for id, _ in requests if not is_in_memory(id)]
+    records = {}
+    if ids:
+        records = await coordinator.stores.read_history(
+            lambda history: {id: history.record(id) for id in ids}
+        )
+    views: list[ExecutionView | ThaiyyalError] = []
+    for id, steps in requests:
+        try:
+            if records.get(id) is None or is_in_memory(id):
+                views.append(await get(coordinator, id, steps=steps, stale=True))
+            else:
+                views.append(view_of(*_from_record(coordinator, id, records[id]), nobody_runs, steps=steps))
+        except ThaiyyalError as error:
+            views.append(error)
+    return views
+
+
+async def list_executions(
+    coordinator: Coordinator,
+    *,
+    status: str | None = None,
+    workflow: str | None = None,
+    tag: tuple[str, str] | None = None,
+    text: str | None = None,
+    since: float | None = None,
+    until: float | None = None,
+    limit: int = 50,
+    cursor: str | None = None,
+) -> ExecutionPage:
+    """Newest first. The cursor is an acceptance number: the next page is below it. While history is not complete, ended
+    executions that are not here are missing."""
+    limit = max(1, min(limit, coordinator.settings.list_limit_max))
+    below = _cursor_number(cursor)
+    criteria = HistoryFilter(
+        status,
+        workflow,
+        tag,
+        text,
+        since,
+        until,
+        visible_tenant(),
+        coordinator.authorizer.visibility_filter(),
+    )
+    found: dict[int, ExecutionSummary] = {}
+    if status not in TERMINAL:
+        state = coordinator.replica.state
+        found = await _scan(
+            coordinator,
+            state.executions,
+            lambda x: state.definitions[x.plan].plan if not x.status else None,
+            criteria,
+            below=below,
+            limit=limit,
+        )
+    # Only now: what has ended during the look at the live ones is among these, and takes the place of what it was.
+    ended = {e.execution.id: e for e in coordinator.stores.all_ended_in_memory()}
+    in_order = sorted((e.execution for e in ended.values()), key=lambda x: x.number)
+    found |= await _scan(
+        coordinator,
+        {x.id: x for x in in_order},
+        lambda x: ended[x.id].definition.plan,
+        criteria,
+        below=below,
+        limit=limit,
+    )
+    full, scanned_down_to = False, 0
+    if status is None or status in TERMINAL:
+        rows, scanned_down_to = await coordinator.stores.read_history(
+            lambda history: history.search(criteria, below=below, limit=limit + 1)
+        )
+        full = len(rows) > limit
+        for row in rows:
+            if row[1] not in coordinator.replica.state.executions:  # else it was retried
+                found[row[0]] = summary_from_history(row)  # the newer truth, if it has just ended
+    ids: set[str] = set()
+    numbers = []
+    for number in sorted(found, reverse=True):  # of a retried one the newest counts
+        if number >= scanned_down_to and found[number].id not in ids:
+            ids.add(found[number].id)
+            numbers.append(number)
+    more = len(numbers) > limit or full
+    numbers = numbers[:limit]
+    next_below = numbers[-1] if more and numbers else scanned_down_to
+    return ExecutionPage(
+        items=[found[number] for number in numbers], cursor=str(next_below) if next_below else None
+    )
+
+
+async def _scan(
+    coordinator: Coordinator,
+    executions: dict[str, Execution],
+    plan_of: Callable[[Execution], ControlPlan | None],
+    criteria: HistoryFilter,
+    *,
+    below: int,
+    limit: int,
+) -> dict[int, ExecutionSummary]:
+    """By number, the newest `limit` that match, and one more if there is one. Without a plan it is told elsewhere."""
+    found: dict[int, ExecutionSummary] = {}
+    for part in _newest_first(executions, below):
+        for x in part:
+            if len(found) > limit:
+                return found
+            if _matches(coordinator, x, criteria) and (plan := plan_of(x)) is not None:
+                is_running = nobody_runs if x.status else coordinator._is_running
+                found[x.number] = summary_of(x, plan, is_running)
+        await asyncio.sleep(0)  # a long look must not hold up everybody else
+    return found
+
+
+def _newest_first(executions: dict[str, Execution], below: int) -> Iterator[list[Execution]]:
+    """Those with a number below this one, in slices. The table, in the order of numbers, may change between two.
+
+    Only who looks further than the first one pays for a copy.
+    """
+    newest = list(islice(reversed(executions.values()), _LIST_SLICE))
+    yield [x for x in newest if x.number < below]
+    if len(newest) < _LIST_SLICE:
+        return
+    others = list(executions.values())
+    end = bisect_left(others, min(below, newest[-1].number), key=lambda x: x.number)
+    for place in range(end, 0, -_LIST_SLICE):
+        yield others[max(place - _LIST_SLICE, 0) : place][::-1]
+
+
+def _matches(coordinator: Coordinator, x: Execution, criteria: HistoryFilter) -> bool:
+    if criteria.tenant not in (None, x.tenant):
+        return False
+    if criteria.workflow_id is not None and x.workflow_id != criteria.workflow_id:
+        return False
+    if criteria.is_visible is not None and not criteria.is_visible(x.workflow_id):
+        return False
+    if criteria.tag is not None and x.tags.get(criteria.tag[0]) != criteria.tag[1]:
+        return False
+    if criteria.since is not None and x.created_at < criteria.since:
+        return False
+    if criteria.until is not None and x.created_at >= criteria.until:
+        return False
+    if criteria.text is not None:
+        error = x.error.message if x.error is not None else ""
+        words = "\n".join((x.id, x.workflow_id, error, *x.tags, *x.tags.values()))
+        if criteria.text.lower() not in words.lower():
+            return False
+    return criteria.status is None or status_of(x, coordinator._is_running) == criteria.status
+
+
+async def history(
+    coordinator: Coordinator, execution_id: str, *, after: int = 0, limit: int = 1000
+) -> list[ExecutionEvent]:
+    """Events with `seq > after`. Raises NotFound."""
+    x, plan = await coordinator.live_or_ended(execution_id)
+    events: list[ExecutionEvent] = []
+    for event in JournalExpander(plan).feed(list(x.journal)):
+        if event.seq % _EVENTS_AT_ONCE == 0:
+            await asyncio.sleep(0)  # a late page of a long history would cost the leader its office
+        if event.seq > after:
+            events.append(event)
+            if len(events) >= limit:
+                break
+    return events
+
+
+async def live_or_ended(coordinator: Coordinator, execution_id: str) -> tuple[Execution, ControlPlan]:
+    x = live_execution(coordinator, execution_id)
+    if x is not None:
+        return x, coordinator.replica.state.definitions[x.plan].plan
+    return await coordinator._ended(execution_id)
+
+
+async def events(
+    coordinator: Coordinator, execution_id: str, *, after: int = 0, stale: bool = False
+) -> AsyncIterator[ExecutionEvent]:
+    """See Engine. `stale`: as this replica hears of them."""
+    await coordinator.read_barrier(stale=stale)
+    x, plan = await coordinator.live_or_ended(execution_id)
+    expansion = JournalExpander(plan)
+    restores = coordinator._restores
+    wake = asyncio.Event()
+    if not x.status:
+        coordinator._followers.setdefault(execution_id, []).append(wake)
+    try:
+        while True:
+            wake.clear()
+            _recheck_access(coordinator, x)
+            while x.plan != plan.hash:
+                x, plan = await coordinator.live_or_ended(execution_id)
+                expansion.switch_plan(plan)
+            journal = x.journal
+            for event in expansion.feed(journal):
+                if event.seq > after:
+                    yield event
+            if journal is not x.journal:
+                continue  # it has migrated meanwhile
+            if x.status or coordinator._closing:
+                return
+            if expansion.entries_read == len(x.journal):
+                await wake.wait()
+            if restores != coordinator._restores:
+                restores = coordinator._restores
+                x, _ = await coordinator.live_or_ended(execution_id)
+    finally:
+        followers = coordinator._followers.get(execution_id, [])
+        if wake in followers:
+            followers.remove(wake)
+            if not followers:
+                del coordinator._followers[execution_id]
+
+
+def _cursor_number(cursor: str | None) -> int:
+    if cursor is None:
+        return _NO_NUMBER
+    if not (cursor.isascii() and cursor.isdigit()) or len(cursor) > 18:
+        raise RequestInvalid(f"{cursor!r} is not a cursor of this list", status=400)
+    return int(cursor)

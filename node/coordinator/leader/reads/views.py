@@ -1,0 +1,318 @@
+"""What readers see of an execution. Pure: an execution, its plan, and what the scheduler knows, in; views out."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from node.coordinator.engine import ExecutionSummary, ExecutionView, Status, StepStatus, StepView
+from node.coordinator.run.lifecycle.loop_summaries import PROGRESS
+from node.coordinator.state.cost.usage import decode_usage, sum_usages
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.journal import (
+    MIGRATED,
+    EntryKind,
+    JournalEntry,
+    format_step_error,
+    measured_usage,
+    operation_of,
+    timings_of,
+)
+from node.coordinator.state.executions.region_latency import total_region_wait_us, with_region_wait
+from node.coordinator.state.state import AttemptKey, Execution, Stage, scopes_of, steps_given
+from node.language.messages import ControlPlan, StepError, Usage
+from node.tenants import name_of
+
+IsRunning = Callable[[AttemptKey], bool]
+
+
+def nobody_runs(key: AttemptKey) -> bool:
+    """For executions that have ended, and replicas that do not lead."""
+    return False
+
+
+def status_of(x: Execution, is_running: IsRunning) -> Status:
+    """The public status."""
+    if x.status:
+        return x.status  # type: ignore[return-value]
+    if x.ending == "cancelled":
+        return "cancelling"
+    if x.paused is not None and not x.ending:
+        return "paused"
+    if x.gate:
+        return "queued"
+    if x.active == 0 and all(
+        a.stage not in (Stage.QUEUED, Stage.ACTIVE) for scope in scopes_of(x) for a in scope.attempts.values()
+    ):
+        return "waiting"
+    if x.started_at:
+        return "running"
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if is_running((x.id, attempt.segment, scope.path, attempt.number)):
+                return "running"
+    return "queued"
+
+
+def view_of(x: Execution, plan: ControlPlan, is_running: IsRunning, *, steps: bool = False) -> ExecutionView:
+    """The whole execution. `final_output` is set once it has completed."""
+    names = plan.step_ids
+    outputs = x.outputs
+    if len(outputs) == 1:
+        results = {names[step]: value for step, value in outputs.items()}
+    else:
+        results = {names[step]: outputs[step] for step in sorted(outputs)}
+    final = None
+    if x.status == "completed":
+        for step in plan.terminals:
+            if step in outputs:
+                final = outputs[step]
+                break
+    usage = sum_usages(_attempt_usages(x)) if steps else None
+    if (waited := total_region_wait_us(x, plan)) is not None and (waited or steps):
+        usage = with_region_wait(usage or Usage(), waited)
+    return ExecutionView(
+        id=x.id,
+        workflow_id=x.workflow_id,
+        workflow_version=x.workflow_version,
+        status=status_of(x, is_running),
+        created_at=x.created_at,
+        started_at=x.started_at or None,
+        finished_at=x.finished_at or None,
+        node_results=results,
+        final_output=final,
+        error=x.error,
+        priority=x.priority,
+        tags=x.tags,
+        tenant=x.tenant,
+        steps_total=len(names),
+        steps_done=len(outputs),
+        steps=step_views(x, plan, is_running) if steps else None,
+        usage=usage,
+        parent=x.parent.id if x.parent is not None else None,
+        origin=x.origin,
+        starter=x.starter,
+        label=x.label,
+    )
+
+
+def summary_of(x: Execution, plan: ControlPlan, is_running: IsRunning) -> ExecutionSummary:
+    """A line of a list."""
+    return ExecutionSummary(
+        id=x.id,
+        workflow_id=x.workflow_id,
+        status=status_of(x, is_running),
+        created_at=x.created_at,
+        started_at=x.started_at or None,
+        finished_at=x.finished_at or None,
+        tags=x.tags,
+        error_message=format_step_error(x.error) if x.error is not None else None,
+        steps_total=len(plan.step_ids),
+        steps_done=len(x.outputs),
+        number=x.number,
+    )
+
+
+def summary_from_history(row: tuple[Any, ...]) -> ExecutionSummary:
+    """A line of a list, from the columns of history.db."""
+    number, id, workflow_id, status, created, started, finished, tags, error, total, done = row
+    return ExecutionSummary(
+        id=id,
+        workflow_id=name_of(workflow_id)[1],
+        status=status,
+        created_at=created,
+        started_at=started or None,
+        finished_at=finished or None,
+        tags=json.loads(tags) if tags else {},
+        error_message=error,
+        steps_total=total,
+        steps_done=done,
+        number=number,
+    )
+
+
+class _StepDraft:
+    """A step under one path while its view is put together."""
+
+    __slots__ = ("attempt", "error", "finished_at", "in_doubt", "started_at", "status", "usages", "waits_for")
+
+    def __init__(self) -> None:
+        self.status: StepStatus = "pending"
+        self.attempt = 0
+        self.in_doubt = False
+        self.started_at: float | None = None
+        self.finished_at: float | None = None
+        self.error: StepError | None = None
+        self.waits_for: str | None = None
+        self.usages: list[Usage] = []
+
+
+def _attempt_usages(x: Execution) -> Iterator[Usage]:
+    """Of each attempt that an execution has had, and of those that wait now."""
+    for entry in x.journal:
+        if entry.usage is not None:
+            yield decode_usage(entry.usage)
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if attempt.used is not None:
+                yield decode_usage(attempt.used)
+
+
+def step_views(x: Execution, plan: ControlPlan, is_running: IsRunning) -> list[StepView]:
+    """Every step of the root, and those of loop bodies that have been reached, in plan order, then by path. Those of a
+    loop that is summed up have the path of the loop."""
+    found: dict[tuple[int, tuple[int, ...]], _StepDraft] = {}
+    for segment in plan.segments:
+        if segment.scope == 0:
+            for step in segment.steps:
+                found[(step, ())] = _StepDraft()
+    _read_journal(x, plan, found)
+    _read_attempts(x, plan, is_running, found)
+    if x.status:
+        for state in found.values():
+            if state.status in ("queued", "running", "waiting"):
+                state.status = "cancelled"
+    for write in x.retry_state.in_doubt.values() if x.retry_state is not None else ():
+        if write.step in plan.step_ids:
+            state = found.setdefault((plan.step_ids.index(write.step), write.path), _StepDraft())
+            state.in_doubt = True
+            if state.status == "cancelled" or (state.status == "pending" and (x.status or write.path)):
+                state.status = "outcome_unknown"
+    return [
+        StepView(
+            id=plan.step_ids[step],
+            type=plan.step_types[step],
+            status=state.status,
+            path=path,
+            attempt=state.attempt,
+            started_at=state.started_at,
+            finished_at=state.finished_at,
+            error=state.error,
+            waits_for=state.waits_for,
+            usage=sum_usages(state.usages) if state.usages else None,
+            in_doubt=state.in_doubt,
+        )
+        for (step, path), state in sorted(found.items(), key=lambda item: item[0])
+        if not path
+        or state.status != "pending"  # of a loop that is summed up, and nobody knows its end any more
+    ]
+
+
+def _read_journal(
+    x: Execution, plan: ControlPlan, found: dict[tuple[int, tuple[int, ...]], _StepDraft]
+) -> None:
+    numbers = {id: step for step, id in enumerate(plan.step_ids)}
+    for entry in x.journal:
+        if entry.segment < 0:
+            if entry.kind == EntryKind.OPERATION:
+                _read_operation(entry, plan, numbers, found)
+            continue
+        steps, timings = plan.segments[entry.segment].steps, timings_of(entry)
+        if entry.steps is not None:
+            now = {then: numbers[id] for then, id in entry.steps if id in numbers}
+            steps, timings = (
+                tuple(now.values()),
+                {now[then]: timings[then] for then in now if then in timings},
+            )
+        if (usage := measured_usage(entry.usage)) is not None:
+            found.setdefault((steps[-1], entry.path), _StepDraft()).usages.append(usage)
+        for step in steps:
+            state = found.setdefault((step, entry.path), _StepDraft())
+            if step in timings and entry.kind in (EntryKind.DONE, EntryKind.FAILED, EntryKind.DEAD):
+                start, duration = timings[step]
+                state.status = "completed"
+                state.attempt = entry.attempt
+                state.started_at = entry.at - entry.number + start / 1e6
+                state.finished_at = state.started_at + duration / 1e6
+                state.waits_for = None
+            elif entry.kind in (EntryKind.SKIPPED, EntryKind.DONE):
+                state.status = "skipped"
+            elif entry.kind == EntryKind.STOPPED and state.status == "pending":
+                state.status = "cancelled"
+            elif entry.kind == EntryKind.SCHEDULED and x.status == "terminated" and state.status == "pending":
+                state.status = "cancelled"  # unless an entry further on says what became of it
+        if entry.kind == EntryKind.RESOLVED:
+            resolved = found.setdefault((steps[-1], entry.path), _StepDraft())
+            resolved.status, resolved.finished_at, resolved.waits_for = "completed", entry.at, None
+        if (
+            entry.kind in (EntryKind.ATTEMPT_FAILED, EntryKind.FAILED, EntryKind.DEAD)
+            and entry.error is not None
+        ):
+            blamed = _failed_step(plan, steps, entry.error)
+            state = found.setdefault((blamed, entry.path), _StepDraft())
+            state.attempt = entry.attempt
+            state.error = entry.error
+            if entry.kind == EntryKind.FAILED:
+                state.status = "outcome_unknown" if entry.error.code == "outcome_unknown" else "failed"
+                state.finished_at = entry.at
+
+
+def _read_operation(
+    entry: JournalEntry,
+    plan: ControlPlan,
+    numbers: dict[str, int],
+    found: dict[tuple[int, tuple[int, ...]], _StepDraft],
+) -> None:
+    about = operation_of(entry)
+    if about["event"] == PROGRESS:
+        for name in numbers.keys() & about["steps"]:
+            state = found.setdefault((numbers[name], entry.path), _StepDraft())
+            state.status = "completed" if about["done"] == about["items"] else "running"
+    elif about["event"] == "execution_retried":
+        root = {step for segment in plan.segments if segment.scope == 0 for step in segment.steps}
+        for key, state in list(found.items()):
+            if key[0] not in root and state.status != "completed":
+                del found[key]  # a loop goes on at the items that are missing
+            elif state.status in ("failed", "cancelled", "outcome_unknown"):
+                found[key] = _StepDraft()
+    elif about["event"] == MIGRATED:
+        for name in numbers.keys() & about.get("_pending", ()):
+            found.get((numbers[name], ()), _StepDraft()).status = "pending"
+    elif about["event"] == "step_skipped" and about["step"] in numbers:
+        state = found.setdefault((numbers[about["step"]], entry.path), _StepDraft())
+        state.status, state.finished_at, state.waits_for = "skipped", entry.at, None
+
+
+def _failed_step(plan: ControlPlan, steps: tuple[int, ...], error: StepError) -> int:
+    return next((step for step in steps if plan.step_ids[step] == error.node), steps[-1])
+
+
+def _read_attempts(
+    x: Execution,
+    plan: ControlPlan,
+    is_running: IsRunning,
+    found: dict[tuple[int, tuple[int, ...]], _StepDraft],
+) -> None:
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            steps = plan.segments[attempt.segment].steps
+            if given := steps_given(x, scope, attempt.segment):
+                steps = tuple([step for step in steps if step not in given])
+            step = steps[-1] if attempt.stage == Stage.DEAD else steps[0]
+            holder = ""
+            if attempt.stop is not None and attempt.stop.by:
+                step, holder = plan.step_ids.index(attempt.stop.step), attempt.stop.by[0]
+            state = found.setdefault((step, scope.path), _StepDraft())
+            state.attempt = attempt.failures + 1
+            state.waits_for = None
+            if (usage := measured_usage(attempt.used)) is not None:
+                found.setdefault((steps[-1], scope.path), _StepDraft()).usages.append(usage)
+            if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
+                running = is_running((x.id, attempt.segment, scope.path, attempt.number))
+                state.status = "running" if running else "queued"
+                continue
+            state.status = "waiting"
+            state.waits_for = {
+                Stage.TIMER: "timer",
+                Stage.SIGNAL: f"signal {attempt.name}",
+                Stage.BACKOFF: "retry",
+                Stage.LOOP: "loop",
+                Stage.CHILD: f"child {attempt.name}",
+                Stage.HELD: "resume" if x.paused is not None else "migration",
+                Stage.SLOT: "slot",
+                Stage.RATE: "rate",
+                Stage.BREAKER: "breaker",
+                Stage.BREAKPOINT: f"breakpoint {holder}",
+                Stage.DEAD: f"dead letter {letter_id(attempt.dead)}",
+            }[Stage(attempt.stage)]

@@ -1,0 +1,96 @@
+"""Why an attempt waits for a region, for `why`. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
+from typing import Final
+
+from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.cluster.regions import members_in
+from node.coordinator.state.state import State
+from node.language.policies.regions import REGION, regions_max
+from node.sites import site_of
+
+PREFER_REGION_HINT: Final = 'with "prefer" in place of "region", steps run elsewhere meanwhile'
+
+
+def regions_of(nodes: Iterable[Mapping[str, str]]) -> list[str]:
+    """Of nodes with these labels."""
+    return sorted({site_of(labels).region for labels in nodes} - {""})[: regions_max + 1]
+
+
+def no_such_region(region: str, known_regions: list[str]) -> tuple[str, str]:
+    """(what is wrong, what to do)."""
+    start = f"start a node with --region {shlex.quote(region[:80])}"
+    if not known_regions:
+        return f"no node stands in region {region[:80]}: the nodes of this cluster name no regions", start
+    similar = get_close_matches(region[:80], known_regions, 1)
+    return (
+        f"no node stands in region {region[:80]}; the cluster has {', '.join(known_regions)}",
+        f"{start}, or correct the policy" + (f" (did you mean {similar[0]}?)" if similar else ""),
+    )
+
+
+def why_region_blocks(
+    state: State, labels: dict[str, str], fitting: Iterable[ClusterMember], *, writes: bool
+) -> UnschedulableReason | None:
+    """Of an attempt that no worker has slots for. `labels`: required ones; `fitting`: the members that have them, and
+    its queue. None: regions are not why."""
+    region = labels.get(REGION)
+    if region is None:
+        regions = sorted({site_of(member.labels).region for member in fitting if member.up})
+        reasons = [_drain_or_drill_reason(state, each, writes=writes) for each in regions]
+        if not reasons or None in reasons:
+            return None
+        reason = min(filter(None, reasons), key=lambda each: bool(each.detail))  # what is over soonest
+        return (
+            reason._replace(text=f"{reason.text}; no node elsewhere would take it")
+            if reason.detail
+            else reason
+        )
+    members = state.membership.members.values()
+    region_members = members_in(members, region)
+    detail: dict[str, object] = {"region": region}
+    if not region_members:
+        known_regions = regions_of(member.labels for member in members)
+        return UnschedulableReason(
+            "no_region", *no_such_region(region, known_regions), detail | {"regions": known_regions}
+        )
+    start = f"thaiyyal-node start --join HOST:PORT --role worker --region {region}"
+    if not any(member.slots for member in region_members):
+        what = (
+            "only a witness"
+            if all(site_of(each.labels).is_witness for each in region_members)
+            else "no node with slots"
+        )
+        text = f"region {region} has {what}, and nothing runs there"
+        return UnschedulableReason("no_worker", text, f"start a worker: {start}", detail)
+    if (closed := _drain_or_drill_reason(state, region, writes=writes)) is not None:
+        return closed._replace(to_change=closed.to_change and f"{closed.to_change}; {PREFER_REGION_HINT}")
+    if not any(member.up for member in region_members):
+        nodes = "its only node is" if len(region_members) == 1 else f"all its {len(region_members)} nodes are"
+        change = f"it goes on when the region is back (thaiyyal-node regions); {PREFER_REGION_HINT}"
+        return UnschedulableReason("region_away", f"region {region} is away: {nodes} down", change, detail)
+    return None
+
+
+def _drain_or_drill_reason(state: State, region: str, *, writes: bool) -> UnschedulableReason | None:
+    regions, detail = state.regions, dict[str, object](region=region)
+    if (drained := regions.drained.get(region)) is not None:
+        text = f"region {region} is drained{f' by {drained.by}' if drained.by else ''}, and gets no new tasks"
+        return UnschedulableReason("region_drained", text, f"thaiyyal-node regions undrain {region}", detail)
+    drill = regions.drill
+    if drill is not None and drill.region != region and writes and not regions.takes_writes(region):
+        text = (
+            f"the drill of region {drill.region} holds all writes for a moment, so that none is left in doubt"
+        )
+        return UnschedulableReason("region_drill", text, "", {})
+    if drill is None or drill.region != region or (not writes and drill.phase == "preparing"):
+        return None
+    left = "" if drill.until is None or drill.phase != "silent" else f" of {drill.for_s:g} s"
+    text = f"region {region} is in a drill{left}" + (", and gets no writes until it ends" if writes else "")
+    change = f"it goes on when the drill ends; to end it now: thaiyyal-node regions drill {region} --end"
+    return UnschedulableReason("region_drill", text, change, detail)

@@ -1,0 +1,270 @@
+"""Lists the in-doubt writes of an execution and its children, and the writes that a retry would send."""
+
+from __future__ import annotations
+
+import shlex
+from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from node.coordinator.operations import ExecutionExplanation, ForkPreview, WriteView
+from node.coordinator.run.interventions.operation_rules import cannot_supply_result
+from node.coordinator.run.retries.in_doubt_writes import in_doubt_write, key_suffix
+from node.coordinator.run.retries.legacy_retries import with_retry_state
+from node.coordinator.run.retries.loop_progress import is_loop
+from node.coordinator.run.retries.retry_tracking import REPLACED, AnyEntry, belongs_to
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import ChildLink, RetryState, place_key
+from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Scope, SegmentPhase, State, scope_at
+from node.errors import Forbidden, NotFound
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+WRITES_MAX: Final = 100
+_NAMES_MAX: Final = 8
+CHILDREN_MAX: Final = 100
+"""The number of child executions that one report reads."""
+
+StepAtPath = tuple[str, tuple[int, ...]]  # (step ID, loop path)
+
+
+class WriteReport(NamedTuple):
+    """`is_partial` is True if a limit was reached."""
+
+    writes: list[WriteView]
+    is_partial: bool
+    steps_in_doubt: set[
+        StepAtPath
+    ]  # the execution's own steps that have an in-doubt write, perhaps in a child
+
+
+class _Child(NamedTuple):
+    parent_id: str
+    link: ChildLink
+    is_continued: bool  # a retry of the parent would continue it
+    root_step: StepAtPath  # the step of the reported execution that leads to this child
+
+
+async def report_writes(
+    coordinator: Coordinator, x: Execution, program: Program, letter: DeadLetter | None = None
+) -> WriteReport:
+    """Return the report of an execution, or only of the step that waits as `letter`."""
+    root = _ExecutionWrites(coordinator.state, x, program, is_retried=x.status == "failed", letter=letter)
+    writes, children = root.writes(), deque(root.children())
+    steps_in_doubt = root.steps_in_doubt()
+    for _ in range(CHILDREN_MAX):
+        if not children:
+            break
+        parent_id, link, is_continued, root_step = children.popleft()
+        try:
+            child, plan = await coordinator.live_or_ended(link.execution_id)
+        except (NotFound, Forbidden):  # It has expired, or the caller may not read it.
+            if link.may_be_in_doubt and link.execution_id not in coordinator.state.executions:
+                writes.append(
+                    WriteView(execution_id=parent_id, step=link.step, path=link.path, in_doubt=True)
+                )
+                steps_in_doubt.add(root_step)
+            continue
+        is_retried = is_continued and child.status in ("failed", "cancelled")
+        found = _ExecutionWrites(coordinator.state, child, Program(plan), is_retried=is_retried)
+        writes += found.writes()
+        children += found.children(root_step)
+        if found.steps_in_doubt():
+            steps_in_doubt.add(root_step)
+    writes.sort(key=lambda write: not write.in_doubt)
+    return WriteReport(writes[:WRITES_MAX], len(writes) > WRITES_MAX or bool(children), steps_in_doubt)
+
+
+def with_writes(why: ExecutionExplanation, report: WriteReport) -> ExecutionExplanation:
+    """Add a report to an explanation. The text names the doubt too, for clients that show nothing else."""
+    in_doubt = [write for write in report.writes if write.in_doubt]
+    text = why.text
+    if in_doubt:
+        first = in_doubt[0]
+        name = first.step + "".join(f"[{index}]" for index in first.path)
+        if first.execution_id != why.execution_id:
+            name += f" of child execution {first.execution_id}"
+        subject = f"write {name} is" if len(in_doubt) == 1 else f"write {name} and others are"
+        text = f"{text.rstrip('.')}. The {subject} in doubt and may have taken effect."
+    return replace(why, text=text, writes=report.writes, has_more_writes=report.is_partial)
+
+
+def with_steps_in_doubt(forecast: ForkPreview, report: WriteReport) -> ForkPreview:
+    """Flag the writes that a fork would repeat and that are in doubt in its origin."""
+    writes = [
+        replace(write, in_doubt=(write.step, write.path) in report.steps_in_doubt)
+        for write in forecast.writes_again
+    ]
+    lines = (
+        ["the fork has its own idempotency keys, so a service cannot detect a repeated write"]
+        if writes
+        else []
+    )
+    if names := [
+        write.step + "".join(f"[{index}]" for index in write.path) for write in writes if write.in_doubt
+    ]:
+        more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
+        lines.append(
+            f"in doubt in the origin, and may have taken effect: {', '.join(names[:_NAMES_MAX])}{more}"
+        )
+    return replace(forecast, writes_again=writes, lines=[*forecast.lines, *lines])
+
+
+class _ExecutionWrites:
+    """The writes and children of one execution. `is_retried` means that the whole execution would run again."""
+
+    def __init__(
+        self,
+        state: State,
+        x: Execution,
+        program: Program,
+        *,
+        is_retried: bool,
+        letter: DeadLetter | None = None,
+    ) -> None:
+        self._x = x = with_retry_state(state, x, program)
+        self._entries = x.retry_state or RetryState()
+        self._program, self._is_retried = program, is_retried and not self._entries.lost_loops
+        self._dead_letters = [letter] if letter is not None else list(state.deadletters.of_execution(x.id))
+        self._is_selected = belongs_to(program, letter.segment, letter.path) if letter is not None else None
+
+    def writes(self) -> list[WriteView]:
+        """Return at most one more than `WRITES_MAX`."""
+        return list(islice(chain(self._in_doubt(), self._to_send()), WRITES_MAX + 1))
+
+    def steps_in_doubt(self) -> set[StepAtPath]:
+        """Return the steps whose own write is in doubt."""
+        return {(write.step, write.path) for write in self._entries.in_doubt.values()}
+
+    def children(self, root_step: StepAtPath | None = None) -> list[_Child]:
+        """Return the children, those that may be in doubt first. A separate retry can put any other one in doubt."""
+        links = (
+            (key, link)
+            for may_be_in_doubt in (True, False)
+            for key, link in self._entries.children.items()
+            if link.may_be_in_doubt == may_be_in_doubt
+            and (self._is_selected is None or self._is_selected(link))
+        )
+        return [
+            _Child(self._x.id, link, self._runs_again(key, link), root_step or (link.step, link.path))
+            for key, link in islice(links, CHILDREN_MAX + 1)
+        ]
+
+    def _in_doubt(self) -> Iterator[WriteView]:
+        for key, write in self._entries.in_doubt.items():
+            if self._is_selected is None or self._is_selected(write):
+                sent_as = f"{self._x.id}:{place_key(write.step, write.path)}{write.key_suffix}"
+                yield WriteView(
+                    execution_id=self._x.id,
+                    step=write.step,
+                    path=write.path,
+                    in_doubt=True,
+                    key=sent_as,
+                    retry_key=sent_as if self._runs_again(key, write) else "",
+                    resolve="" if key.startswith(REPLACED) else self._resolve_command(write.step, write.path),
+                )
+
+    def _to_send(self) -> Iterator[WriteView]:
+        x, program = self._x, self._program
+        if self._is_retried:
+            root = [segment for segment, body in enumerate(program.scope_of) if body == 0]
+            retried = replace(x, generation=x.generation + 1)
+            yield from self._unsent(retried, retried, root)
+        for dead_letter in self._dead_letters:
+            if (scope := scope_at(x, program, dead_letter.segment, dead_letter.path)) is not None:
+                yield from self._unsent(x, scope, [dead_letter.segment])
+
+    def _unsent(self, x: Execution, scope: Scope, segments: Iterable[int]) -> Iterator[WriteView]:
+        """Yield the writes in these segments that have not succeeded and are not in doubt."""
+        program = self._program
+        for segment in segments:
+            if not program.has_effects[segment] or _is_settled(program, scope, segment):
+                continue
+            if program.writes[segment] and in_doubt_write(x, program, scope, segment) is None:
+                dead = scope.attempts.get(segment)
+                attempt = Attempt(segment, generation=dead.generation + 1 if dead is not None else 0)
+                place = place_key(program.last_steps[segment], scope.path)
+                yield self._sent_as(segment, scope.path, place + key_suffix(x, program, scope, attempt))
+            elif is_loop(program, segment):
+                yield from self._unsent_in_loop(x, scope, segment)
+
+    def _unsent_in_loop(self, x: Execution, scope: Scope, loop: int) -> Iterator[WriteView]:
+        program, saved = self._program, (scope.kept or {}).get(loop)
+        if saved is not None and saved.outcome is not None and saved.digest:
+            return
+        for body in (saved.begun or {}).values() if saved is not None else ():
+            yield from self._unsent(x, body, program.bodies[body.body].segments)
+        if saved is not None and saved.digest and saved.results.count(b"") == len(saved.begun or ()):
+            return
+        suffix = f":g{x.generation}" if x.generation else ""
+        suffix += f":e{self._entries.loop_edits}" if self._entries.loop_edits else ""
+        for step in program.steps_in(program.segments[loop].body or 0):
+            segment = program.segment_of(program.plan.step_ids.index(step))
+            if program.writes[segment] and program.last_steps[segment] == step:
+                indexes = ".".join([*map(str, scope.path), "*"])
+                yield self._sent_as(segment, scope.path, f"{step}:{indexes}{suffix}")
+
+    def _sent_as(self, segment: int, path: tuple[int, ...], key: str) -> WriteView:
+        id, step = self._x.id, self._program.last_steps[segment]
+        return WriteView(execution_id=id, step=step, path=path, in_doubt=False, retry_key=f"{id}:{key}")
+
+    def _runs_again(self, key: str, entry: AnyEntry) -> bool:
+        """Return whether the entry's step is still to run, or would run after a retry."""
+        x, program = self._x, self._program
+        if key.startswith(REPLACED) or entry.step not in program.plan.step_ids:
+            return False
+        if x.ending or (x.status and not self._is_retried):
+            return False
+        segment = program.segment_of(program.plan.step_ids.index(entry.step))
+        loops: list[int] = []
+        while body := program.scope_of[loops[0] if loops else segment]:
+            loops.insert(0, program.loop_of[body])
+        scope: Scope = x
+        for loop, index in zip(loops, entry.path, strict=False):
+            if _is_settled(program, scope, loop) or _has_ended(scope, loop, index):
+                return False
+            inner = (x.scopes or {}).get((program.segments[loop].body or 0, (*scope.path, index)))
+            if (stored := inner or _stored_iteration(scope, loop, index)) is None:
+                return True
+            scope = stored
+        return not _is_settled(program, scope, segment)
+
+    def _resolve_command(self, step: str, path: tuple[int, ...]) -> str:
+        x, program = self._x, self._program
+        for dead_letter in self._dead_letters:
+            if (program.last_steps[dead_letter.segment], dead_letter.path) == (step, path):
+                return f"thaiyyal-node dead-letters resolve {letter_id(dead_letter.number)} --value JSON"
+        if x.status == "failed" and not path and x.error is not None and x.error.node == step:
+            index = program.plan.step_ids.index(step)
+            if cannot_supply_result(program, program.segment_of(index), index, x.outputs) is None:
+                return f"thaiyyal-node skip {x.id} {shlex.quote(step)} --value JSON"
+        return ""
+
+
+def _is_settled(program: Program, scope: Scope, segment: int) -> bool:
+    return scope.phases[program.local[segment]] & PHASE_MASK in (SegmentPhase.DONE, SegmentPhase.SKIPPED)
+
+
+def _has_ended(scope: Scope, loop: int, index: int) -> bool:
+    """Return whether an iteration of a running or failed loop has a result, and therefore does not run again."""
+    attempt, saved = scope.attempts.get(loop), (scope.kept or {}).get(loop)
+    if attempt is not None and attempt.loop is not None:
+        first, results = attempt.items_before, attempt.loop.results
+    elif saved is not None and saved.outcome is None:
+        first, results = saved.items_before, saved.results
+    else:
+        return saved is not None or (attempt is not None and attempt.resume is not None)
+    return index < first or (index - first < len(results) and bool(results[index - first]))
+
+
+def _stored_iteration(scope: Scope, loop: int, index: int) -> Scope | None:
+    attempt = scope.attempts.get(loop)
+    if attempt is not None and attempt.loop is not None:
+        return (attempt.loop.begun or {}).get(index - attempt.items_before)
+    saved = (scope.kept or {}).get(loop)
+    return (saved.begun or {}).get(index - saved.items_before) if saved is not None else None

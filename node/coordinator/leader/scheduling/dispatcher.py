@@ -1,0 +1,420 @@
+"""What is ready goes into the ready queues, from there to a worker with a free slot, and is watched while it runs."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.engine import DRAFT_VERSION
+from node.coordinator.leader.scheduling.lanes import (
+    NO_DRILL_LABEL,
+    NON_PREEMPTIBLE_LABEL,
+    PACKAGE_LABEL,
+    Labels,
+    LaneClaim,
+    with_sandbox_label,
+)
+from node.coordinator.leader.scheduling.sandbox_rules import StepRuleCache
+from node.coordinator.leader.scheduling.scheduler import is_current, key_of, labels_of
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.leader.security.classification import task_keys_for
+from node.coordinator.leader.task_metrics import TaskMetrics
+from node.coordinator.leader.workers.breakpoints import with_breakpoints
+from node.coordinator.leader.workers.heartbeats import WAIT_REPORT_TTL_S, HeartbeatMonitor
+from node.coordinator.leader.workers.task_builder import task_for, workflow_for_steps
+from node.coordinator.replica import Replica
+from node.coordinator.run import commands as c
+from node.coordinator.settings import Settings
+from node.coordinator.state.auth.access import NO_QUOTA
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.flow_control.slots import key_value
+from node.coordinator.state.state import AttemptKey, Stage, size_of
+from node.errors import ThaiyyalError
+from node.language.policies.resources import PREEMPTIBLE
+from node.worker.messages import Effect, TaskFrame, TaskHeartbeat
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+log = logging.getLogger(__name__)
+
+_REQUEUE_BATCH_SIZE: Final = 2_000
+"""Waiting attempts, after a change of rules: some milliseconds of the loop."""
+_SIZED_EVERY_S: Final = 0.1
+"""Between two looks at attempts with a size while nothing is known to have changed for them: a look takes long."""
+_WAIT_CHARS_MAX: Final = 1000
+_SANDBOX_ONLY_LABELS: Final = (with_sandbox_label((), True), ())
+
+
+class Dispatcher:
+    """Fills the scheduler and empties it. Part of the leader, in a file of its own."""
+
+    def __init__(self, leader: Leader, replica: Replica, settings: Settings) -> None:
+        self._leader = leader
+        self._submit = leader.proposer.submit
+        self._replica = replica
+        self._scheduler = leader.scheduler
+        self._placement = leader.placement
+        self._settings = settings
+        self._loop = asyncio.get_running_loop()
+        self._scheduled = False
+        self._scheduler.on_withdrawn = self.schedule
+        self.metrics = TaskMetrics()
+        self.on_dispatched: Callable[[ReadyAttempt, str, float], None] | None = None
+        """(attempt, its queue, cluster time), for those whose execution is traced."""
+        self.heartbeats = HeartbeatMonitor()
+        self._start_deadlines: set[AttemptKey] = set()  # under a schedule_to_start_s
+        self._heartbeat_check: asyncio.TimerHandle | None = None
+        self._heartbeat_check_at = math.inf
+        self.sandbox_rules: Final = StepRuleCache()
+        self._changes: tuple[int, int] | None = (
+            None  # of rules and of quotas, when what waits was last looked at
+        )
+        self._has_preemptible = False
+        self._share: float | None = None  # of tenants without one: they have none until some tenant has
+        self._is_plain = False  # there is nothing of all that
+        self._sized_at = -math.inf  # when those with a size were last looked at
+        self._sized_again: asyncio.TimerHandle | None = None
+        self._to_requeue: list[AttemptKey] = []  # they waited when the rules changed; the first one last
+
+    def clear(self) -> None:
+        """Another leader, another picture."""
+        self.heartbeats.clear()
+        self._start_deadlines.clear()
+        self._to_requeue = []
+        self._has_preemptible = any(worker.is_preemptible for worker in self._scheduler.workers.values())
+        self._load_rules()
+        self._sized_again = None
+        self._heartbeat_check, self._heartbeat_check_at = None, math.inf
+
+    def push(self, ready: ReadyAttempt, *, again: bool = False) -> None:
+        """Into the ready queues; `again`: it had its turn, and certainly did not run."""
+        if ready.execution.paused is not None or ready.execution.is_migrating:
+            self._submit(c.AttemptWithheld(*key_of(ready)))
+            return
+        self._enqueue(ready, again=again)
+        policy = ready.program.policies[ready.attempt.segment]
+        if policy is not None and policy.schedule_to_start_s is not None:
+            waited = self._leader.cluster_time - ready.attempt.since
+            self._set_start_deadline(key_of(ready), max(policy.schedule_to_start_s - waited, 0.0))
+
+    def _enqueue(self, ready: ReadyAttempt, *, again: bool = False, anew: bool = False) -> None:
+        program, segment, tenant = ready.program, ready.attempt.segment, ready.execution.tenant
+        priority = program.priorities[segment]
+        if priority is None:
+            priority = ready.execution.priority
+        queue, state = program.queues[segment], self._replica.state
+        if self._is_plain and program.policies[segment] is None and not program.plan.packages and not anew:
+            self._scheduler.push(ready, queue, priority, flow=tenant, in_front=again)
+            return
+        flow, weight = tenant, 1.0
+        fairness = program.shares[segment]
+        if fairness is not None:
+            weight = fairness.weight
+            if (key := key_value(ready.execution, ready.scope, fairness)) is not None:
+                flow = f"{flow}/{key}"
+        quota, size = state.access.quotas.get(tenant, NO_QUOTA), size_of(program, ready.attempt)
+        claim = LaneClaim(None, tenant) if quota.millicpu_max is not None else None
+        if size is not None:
+            is_bounded = tenant in self._scheduler.quotas.limits
+            claim = LaneClaim(size, tenant if is_bounded else "", (program.plan.hash, segment))
+        self._scheduler.push(
+            ready,
+            queue,
+            priority,
+            labels=self.labels_for(ready),
+            flow=flow,
+            weight=weight,
+            share=quota.share or self._share,
+            claim=claim,
+            in_front=again,
+            anew=anew,
+        )
+
+    def labels_for(self, ready: ReadyAttempt) -> tuple[Labels, Labels]:
+        """(required, preferred) of a worker that is to run it."""
+        program, segment, rights = ready.program, ready.attempt.segment, self._replica.state.rights
+        policy, pin = program.policies[segment], program.segments[segment].package
+        needs_sandbox = bool(rights.texts) and self.sandbox_rules.needs_sandbox(rights, ready)
+        avoids_preemptible = self._has_preemptible and program.writes[segment]
+        avoids_drill = self._placement.has_drill and program.writes[segment]
+        if policy is None and not pin and not avoids_preemptible and not avoids_drill:
+            return _SANDBOX_ONLY_LABELS if needs_sandbox else ((), ())
+        required, preferred = labels_of(policy.labels if policy is not None else {})
+        if avoids_preemptible and PREEMPTIBLE not in required:
+            required = (*required, NON_PREEMPTIBLE_LABEL)
+        if avoids_drill:
+            required = (*required, NO_DRILL_LABEL)
+        if pin:
+            required = (*required, (PACKAGE_LABEL, pin))
+        return with_sandbox_label(required, needs_sandbox), preferred
+
+    def requeue_if_rules_changed(self) -> None:
+        """If they or the quotas have changed, nothing is handed out until all attempts wait where they belong."""
+        state = self._replica.state
+        if (state.rights.text_changes, state.access.quota_changes) != self._changes:
+            self._load_rules()
+            self._to_requeue = self._scheduler.waiting_keys()[::-1]
+            self.schedule()
+
+    def on_preemptible_worker(self) -> None:
+        """A pre-emptible worker has come. Until the first one does, writes need no lanes of their own."""
+        if not self._has_preemptible:
+            self._has_preemptible = True
+            self.requeue_all()
+
+    def requeue_all(self) -> None:
+        """Attempts ask something else of workers than when they were lined up."""
+        self._changes = None
+        self.requeue_if_rules_changed()
+
+    def _load_rules(self) -> None:
+        state = self._replica.state
+        self._changes = state.rights.text_changes, state.access.quota_changes
+        self._scheduler.set_quotas(state.access.quotas)
+        has_shares = any(quota.share is not None for quota in state.access.quotas.values())
+        self._share = 1.0 if has_shares else None
+        has_rules = state.rights.texts or self._scheduler.quotas.limits
+        self._is_plain = not (has_rules or has_shares or self._has_preemptible or self._placement.has_drill)
+
+    def _requeue_batch(self) -> None:
+        for _ in range(min(len(self._to_requeue), _REQUEUE_BATCH_SIZE)):
+            ready = self._scheduler.waiting(self._to_requeue.pop())
+            if ready is not None:
+                self._enqueue(ready, anew=True)
+
+    def _set_start_deadline(self, key: AttemptKey, within_s: float) -> None:
+        """The timer knows the key alone: it may outlive the execution by months."""
+        self._start_deadlines.add(key)
+        self._leader.later_in_cluster_time(key, within_s, lambda: self._on_start_deadline(key))
+
+    def _clear_start_deadline(self, key: AttemptKey) -> None:
+        if key in self._start_deadlines:
+            self._start_deadlines.remove(key)
+            self._leader.cancel_in_cluster_time(key)
+
+    def _on_start_deadline(self, key: AttemptKey) -> None:
+        """An attempt has waited as long as its schedule_to_start_s allows. It certainly did not run."""
+        self._start_deadlines.remove(key)
+        ready = self._scheduler.waiting(key)
+        if ready is None or ready.attempt.stage != Stage.ACTIVE or not is_current(ready):
+            return  # a write that waits for its grant is looked at again when it has it
+        why = self._scheduler.why_not_taken(key)
+        self._scheduler.withdraw(key)
+        text = f"no worker took the step within its schedule_to_start_s: {why}"
+        self._submit(c.Completed(*key, self._leader.reports.failure_result(key, "schedule_to_start", text)))
+
+    def stop(self, key: AttemptKey) -> None:
+        """The state wants no result of this attempt any more: end it wherever it is."""
+        if not self._withdraw(key):
+            # who has none of it has reported, or a requeue is about to find it ending
+            self._scheduler.stop(key)
+
+    def let_end(self, key: AttemptKey) -> None:
+        """Let a running write finish, so that its result is known, but do not start one that is still waiting.
+
+        A cancelled execution waits for the write. After a failure, the write is interrupted after `writes_end_s`.
+        """
+        if self._withdraw(key) or not self._scheduler.is_running(key):
+            return
+        cancelled = self._is_cancelled(key)
+        self._scheduler.let_finish(key, cancelled=cancelled)
+        if not cancelled:
+            self._leader.later(self._settings.writes_end_s, lambda: self._stop_unless_cancelled(key))
+
+    def _stop_unless_cancelled(self, key: AttemptKey) -> None:
+        """Interrupt a write after `writes_end_s`, unless its execution was cancelled meanwhile and waits for it."""
+        if not self._is_cancelled(key):
+            self._scheduler.stop(key)
+
+    def _is_cancelled(self, key: AttemptKey) -> bool:
+        x = self._replica.state.executions.get(key[0])
+        return x is not None and x.ending == "cancelled"
+
+    def _withdraw(self, key: AttemptKey) -> bool:
+        """Take it out of the ready queues; False: it is not there."""
+        if self._start_deadlines:
+            self._clear_start_deadline(key)
+        waiting = self._scheduler.withdraw(key)
+        if waiting is None:
+            return False
+        if waiting.attempt.stage == Stage.ACTIVE and not waiting.execution.status:
+            self._submit(c.Withdrawn(*key))
+        return True
+
+    def schedule(self) -> None:
+        """Hand out what waits, when this turn of the loop is over."""
+        if not self._scheduled and self._leader.is_leading:
+            self._scheduled = True
+            self._loop.call_soon(self._dispatch)
+
+    def _dispatch(self) -> None:
+        self._scheduled = False
+        if self._to_requeue:
+            self._requeue_batch()
+            self.schedule()
+            return
+        if not self._leader.is_leading or not len(self._scheduler):
+            return
+        now, at = self._leader.cluster_time, self._loop.time()
+        if self._placement.latencies.is_spread or self._scheduler.multi_region is not None:
+            self._placement.refresh(at)
+        count_max = self._leader.admission.dispatch_allowance(self._replica.state)
+        if self._scheduler.has_sized and self._is_turn_of_sized(at):
+            batches, grants = self._assign_with_sized(now, count_max, at)
+        else:
+            batches, grants = self._scheduler.assign(now, count_max, at=at)
+        if self._scheduler.multi_region is not None:
+            self._placement.after_dispatch(self._scheduler.multi_region)
+            self._leader.demand.count_by_region(batches)
+        batches, refused = self._leader.breakers.filter_batches(batches)
+        for breaker, keys in refused.items():
+            for key in keys:
+                self._scheduler.undo_dispatch(key)
+            self._submit(c.ParkAttempts(breaker, keys), size=100 * len(keys))
+        for worker, batch in batches:
+            frames = [self.frame(ready, now) for ready in batch]
+            try:
+                worker.sink.submit(frames)
+            except ThaiyyalError as error:
+                log.warning(
+                    "a worker takes no tasks",
+                    extra={
+                        "event": "coordinator.worker_refuses",
+                        "worker_id": worker.id,
+                        "error": error.message,
+                    },
+                )
+                worker.capacity = worker.credits = 0  # until it says otherwise
+                for ready in batch:
+                    self._scheduler.release(worker.id, key_of(ready))
+                    self.push(ready, again=True)
+                continue
+            if worker.window is not None and len(worker.running) - len(worker.holding) == len(batch):
+                worker.window.reset_if_idle(at)
+            for ready in batch:
+                program, segment = ready.program, ready.attempt.segment
+                self.metrics.record_dispatch(program, ready.attempt, now - ready.attempt.since)
+                if ready.execution.trace and self.on_dispatched is not None:
+                    self.on_dispatched(ready, program.queues[segment], now)
+                policy = program.policies[segment]
+                if policy is not None:
+                    if policy.schedule_to_start_s is not None:
+                        self._clear_start_deadline(key_of(ready))
+                    self.watch_heartbeats(ready)
+                    if program.hedged[segment]:
+                        self._leader.hedging.on_dispatched(ready)
+        if grants:
+            self._request_grants(grants)
+
+    def _assign_with_sized(
+        self, now: float, count_max: int | None, at: float
+    ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[AttemptKey]]:
+        """These come first: they know when a quota is rather for a step without a size, and not the other way round."""
+        scheduler = self._scheduler
+        batches, grants = scheduler.assign_sized(now, count_max, at=at)
+        for assign in (scheduler.assign, *[scheduler.assign_sized] * scheduler.has_yielded):
+            left = count_max and count_max - len(grants) - sum([len(batch) for _, batch in batches])
+            more, more_grants = assign(now, left, at=at)
+            batches, grants = batches + more, grants + more_grants
+        if scheduler.needs_sized_pass or scheduler.has_stale_reservation:
+            scheduler.needs_sized_pass = True
+            self.schedule()
+        return batches, grants
+
+    def _is_turn_of_sized(self, at: float) -> bool:
+        """If not, it comes soon."""
+        if (
+            self._scheduler.needs_sized_pass
+            or self._scheduler.quotas.has_freed_quota
+            or at >= self._sized_at + _SIZED_EVERY_S
+        ):
+            self._sized_at = at
+            return True
+        if self._sized_again is None:
+            self._sized_again = self._leader.later(self._sized_at + _SIZED_EVERY_S - at, self._recheck_sized)
+        return False
+
+    def _recheck_sized(self) -> None:
+        self._sized_again = None
+        self._scheduler.needs_sized_pass = True
+        self.schedule()
+
+    def _request_grants(self, grants: list[AttemptKey]) -> None:
+        """Writes above the window are handed out when that is committed."""
+        self._submit(c.GrantWrites(grants))
+        if self._placement.latencies.is_spread:
+            self._placement.record_grant_wait(grants)
+
+    def watch_heartbeats(self, ready: ReadyAttempt) -> None:
+        """From now on, if its step has to send them."""
+        policy = ready.program.policies[ready.attempt.segment]
+        if policy is not None and policy.heartbeat_s is not None:
+            now = self._loop.time()
+            self.heartbeats.watch(key_of(ready), policy.heartbeat_s, now)
+            self._check_heartbeats_by(now + policy.heartbeat_s)
+
+    def on_heartbeats(self, heartbeats: Iterable[TaskHeartbeat]) -> None:
+        """Signs of life from a worker."""
+        now = self._loop.time()
+        for beat in heartbeats:
+            key = (beat.execution_id, beat.segment, beat.path, beat.attempt)
+            worker = self._scheduler.worker_of(key)
+            if worker is None:
+                continue
+            self.heartbeats.record(key, beat.details, now)
+            if beat.waits_for:
+                if key not in worker.waiting:
+                    self.schedule()  # it leaves its room to another
+                worker.waiting[key] = beat.waits_for[:_WAIT_CHARS_MAX], now
+                self.heartbeats.extend_for_wait(key, now)
+            elif beat.waits_for is not None:
+                worker.waiting.pop(key, None)
+
+    def waits_for(self, key: AttemptKey) -> str:
+        """What its worker has lately said that it waits for; "": nothing."""
+        worker = self._scheduler.worker_of(key)
+        text, heard_at = ("", 0.0) if worker is None else worker.waiting.get(key, ("", 0.0))
+        return text if self._loop.time() - heard_at < WAIT_REPORT_TTL_S else ""
+
+    def _check_heartbeats_by(self, due: float) -> None:
+        """Look for silent attempts then, unless that is done before."""
+        now = self._loop.time()
+        at = max(due, now + self._settings.heartbeat_check_s)
+        if at >= self._heartbeat_check_at:
+            return
+        if self._heartbeat_check is not None:
+            self._leader.cancel_later(self._heartbeat_check)
+        self._heartbeat_check = self._leader.later(at - now, self._check_heartbeats)
+        self._heartbeat_check_at = at
+
+    def _check_heartbeats(self) -> None:
+        """End attempts that are silent; their report is then the error `timeout`."""
+        self._heartbeat_check, self._heartbeat_check_at = None, math.inf
+        for key in self.heartbeats.overdue(self._loop.time()):
+            self._scheduler.cancel(key)
+        due = self.heartbeats.next_due()
+        if due is not None:
+            self._check_heartbeats_by(due)
+
+    def frame(self, ready: ReadyAttempt, now: float) -> TaskFrame:
+        """What goes to the worker."""
+        x, program, segment = ready.execution, ready.program, ready.attempt.segment
+        deadline = program.timeouts[segment]
+        if x.deadline:
+            left = max(x.deadline - now, 0.0) + self._settings.deadline_grace_s
+            deadline = left if deadline is None else min(deadline, left)
+        effect: Effect = program.segments[segment].effect  # type: ignore[assignment]
+        workflow = x.workflow_id if x.workflow_version else ""  # as `workflow_for_steps`, without its call
+        if x.workflow_version == DRAFT_VERSION:
+            workflow = workflow_for_steps(x)
+        state = self._replica.state
+        keys = None if x.key_rows is None else task_keys_for(state, x, ready.attempt)
+        size = None if program.resources[segment] is None else size_of(program, ready.attempt)
+        task = task_for(ready, deadline, state.level)
+        if state.breakpoints:
+            task = with_breakpoints(task, ready, state, now)
+        return TaskFrame(task, effect, x.tenant, workflow, keys, size)

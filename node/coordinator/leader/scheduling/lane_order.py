@@ -1,0 +1,79 @@
+"""Which lane is next while slots are handed out. Pure.
+
+A hand-out changes the turn of its queue, and so the rank of all its lanes alike. So the lanes of a queue are ranked
+among themselves without it, and the queues by their first lanes: each tenant with a quota has a lane of its own.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable
+
+from node.coordinator.leader.scheduling.lanes import OWED_RANK, Lane, Rank, ReadyQueue
+
+
+class LaneOrder:
+    """Of one round of hand-outs. Ranks that have become less urgent are found out when they come first."""
+
+    def __init__(self, lanes: Iterable[Lane], horizon: float, aging_every: int) -> None:
+        self._horizon = horizon
+        self._aging_every = aging_every
+        self._lanes: dict[ReadyQueue, list[tuple[Rank, int, Lane]]] = {}
+        self._queues: list[tuple[Rank, int, ReadyQueue]] = []
+        self.count = 0  # of lanes that are left
+        self._rank_all(lanes)
+
+    def first(self) -> Lane | None:
+        """None: no lane is left."""
+        queues = self._queues
+        while queues:
+            listed, _, queue = queues[0]
+            rank = self._rank_of_queue(queue)
+            if rank is None:
+                heapq.heappop(queues)
+            elif rank != listed:
+                heapq.heapreplace(queues, (rank, id(queue), queue))
+            else:
+                return self._lanes[queue][0][2]
+        return None
+
+    def drop(self, first: Lane) -> None:
+        """It gets nothing more in this round."""
+        heapq.heappop(self._lanes[first.queue])
+        self.count -= 1
+
+    def rerank(self) -> None:
+        """Ranks may have become more urgent."""
+        self._rank_all([lane for lanes in self._lanes.values() for _, _, lane in lanes])
+
+    def _rank_all(self, lanes: Iterable[Lane]) -> None:
+        self._lanes, self._queues, self.count = {}, [], 0
+        for lane in lanes:
+            if (rank := self._rank_of_lane(lane)) is not None:
+                self._lanes.setdefault(lane.queue, []).append((rank, id(lane), lane))
+                self.count += 1
+        for queue, listed in self._lanes.items():
+            heapq.heapify(listed)
+            self._queues.append((_with_turn(listed[0][0], queue.turn), id(queue), queue))
+        heapq.heapify(self._queues)
+
+    def _rank_of_lane(self, lane: Lane) -> Rank | None:
+        rank = lane.rank(self._horizon, self._aging_every)
+        return None if rank is None else _with_turn(rank, 0)
+
+    def _rank_of_queue(self, queue: ReadyQueue) -> Rank | None:
+        lanes = self._lanes[queue]
+        while lanes:
+            listed, _, lane = lanes[0]
+            rank = self._rank_of_lane(lane)
+            if rank is None:
+                self.drop(lane)
+            elif rank != listed:
+                heapq.heapreplace(lanes, (rank, id(lane), lane))
+            else:
+                return _with_turn(rank, queue.turn)
+        return None
+
+
+def _with_turn(rank: Rank, turn: int) -> Rank:
+    return rank if rank[0] == OWED_RANK else (rank[0], turn, *rank[2:])

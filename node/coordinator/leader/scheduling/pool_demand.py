@@ -1,0 +1,199 @@
+"""All work, by what it needs of a node, beside what each node has: what `autoscale --pool` chooses kinds of node by.
+
+Computed when it is asked for, in a time that grows with the lanes and with what runs, not with what waits.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from node.coordinator.leader.scheduling.lanes import (
+    NO_DRILL_LABEL,
+    NON_PREEMPTIBLE_LABEL,
+    PACKAGE_LABEL,
+    SANDBOX_LABEL,
+    Labels,
+)
+from node.coordinator.leader.scheduling.queue_demand import BACKLOG_CLEAR_S, runners_for_backlog, slots_busy
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.state import size_of
+from node.language.messages import ResourceSize
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+needs_max: Final = 1000
+"""In one answer: those with most attempts."""
+
+
+class WorkGroup(Struct, frozen=True, kw_only=True, array_like=True):
+    """Attempts that any node can take if it can take one of them."""
+
+    queue: str
+    labels: dict[str, str]  # required, the region among them
+    size: ResourceSize | None  # of each; None: they take slots
+    is_steady: bool  # they stay off pre-emptible nodes
+    needs_walls: bool
+    running: int  # on nodes that get tasks
+    waiting: int  # for a node; not for a quota, or in a paused queue
+    load: float  # without a size: runners that they would keep busy; with one: how many of `waiting` should run at once
+
+
+class MemberCapacity(Struct, frozen=True, kw_only=True, array_like=True):
+    """What a member has, or had when it was last up."""
+
+    id: str
+    labels: dict[str, str]
+    queues: list[str] | None
+    slots: int
+    offer: ResourceSize | None
+    held: ResourceSize | None  # of its offer; None: nothing
+    has_walls: bool | None  # None: it has not told this leader
+    takes_tasks: bool
+
+
+class PoolDemand(Struct, frozen=True, array_like=True):
+    """`rooms` are in the order of joining, without members that have never reported."""
+
+    needs: list[WorkGroup]
+    capacities: list[MemberCapacity] = msgspec.field(name="rooms")
+
+
+class _Requirements(NamedTuple):
+    queue: str
+    labels: Labels
+    size: ResourceSize | None
+    is_steady: bool
+    needs_sandbox: bool
+
+    def fits(self, worker: Worker) -> bool:
+        more = (
+            *([NON_PREEMPTIBLE_LABEL] if self.is_steady else []),
+            *([SANDBOX_LABEL] if self.needs_sandbox else []),
+        )
+        return worker.accepts(self.queue, (*self.labels, *more))
+
+
+@dataclass(slots=True)
+class _Sums:
+    running: int = 0
+    waiting: int = 0
+    busy: float = 0.0
+    cost_s: float = 0.0  # of those that run, together
+
+
+class PoolDemandTracker:
+    """Of one leader."""
+
+    def __init__(self, leader: Leader) -> None:
+        self._leader = leader
+        self._mixes: dict[str, Counter[_Requirements]] = {}
+        """What ran in the slots of each worker when something last did: short tasks are seldom met."""
+
+    def snapshot(self) -> PoolDemand:
+        """As it is at this moment."""
+        scheduler = self._leader.scheduler
+        self._leader.dispatcher.on_preemptible_worker()  # also while no node is pre-emptible: one may be started for them
+        active_workers = [worker for worker in scheduler.workers.values() if worker.capacity]
+        sums: defaultdict[_Requirements, _Sums] = defaultdict(_Sums)
+        self._mixes = {worker.id: self._count_running(worker, sums) for worker in active_workers}
+        for lane in scheduler.waiting_reasons():
+            if not lane.is_bounded and lane.queue not in scheduler.paused_queues:
+                labels = tuple(sorted(lane.labels.items()))
+                sums[
+                    _Requirements(lane.queue, labels, lane.size, lane.is_steady, lane.needs_walls)
+                ].waiting += lane.waiting
+        largest = sorted(
+            sums, key=lambda requirements: -sums[requirements].running - sums[requirements].waiting
+        )[:needs_max]
+        members = sorted(self._leader.membership.members.values(), key=lambda member: member.joined_at)
+        return PoolDemand(
+            [self._work_group(requirements, sums[requirements], active_workers) for requirements in largest],
+            [
+                _member_capacity(each, scheduler.workers.get(each.id))
+                for each in members
+                if each.up or each.offer is not None
+            ],
+        )
+
+    def _count_running(
+        self, worker: Worker, sums: defaultdict[_Requirements, _Sums]
+    ) -> Counter[_Requirements]:
+        """Add what runs there, and divide its busy runners among those that take slots. The answer: these."""
+        mix: Counter[_Requirements] = Counter()
+        for ready in worker.running.values():
+            requirements = self._requirements_of(ready)
+            sums[requirements].running += 1
+            sums[requirements].cost_s += ready.program.costs_s[ready.attempt.segment]
+            if requirements.size is None:
+                mix[requirements] += 1
+        mix = mix or self._mixes.get(worker.id, mix)
+        busy, total = round(slots_busy(worker), 2), mix.total()
+        for requirements, count in mix.items() if busy else ():
+            sums[requirements].busy += busy * count / total
+        return mix
+
+    def _requirements_of(self, ready: ReadyAttempt) -> _Requirements:
+        required, _ = self._leader.dispatcher.labels_for(ready)
+        return _Requirements(
+            ready.program.queues[ready.attempt.segment],
+            tuple(
+                sorted(
+                    each
+                    for each in required
+                    if each not in (NON_PREEMPTIBLE_LABEL, NO_DRILL_LABEL, SANDBOX_LABEL)
+                    and each[0] != PACKAGE_LABEL
+                )
+            ),
+            size_of(ready.program, ready.attempt),
+            NON_PREEMPTIBLE_LABEL in required,
+            SANDBOX_LABEL in required,
+        )
+
+    def _work_group(
+        self, requirements: _Requirements, sums: _Sums, active_workers: list[Worker]
+    ) -> WorkGroup:
+        load = sums.busy
+        if requirements.size is not None:
+            usual_s = sums.cost_s / sums.running if sums.running else BACKLOG_CLEAR_S
+            load = math.ceil(sums.waiting * min(usual_s / BACKLOG_CLEAR_S, 1.0))
+        elif sums.waiting:
+            fitting = [worker for worker in active_workers if requirements.fits(worker)]
+            load += runners_for_backlog(
+                sums.waiting,
+                busy=sum(map(slots_busy, fitting)),
+                slots=sum(worker.slots for worker in fitting),
+                done_per_s=self._leader.demand.done_per_s(fitting),
+            )
+        return WorkGroup(
+            queue=requirements.queue,
+            labels=dict(requirements.labels),
+            size=requirements.size,
+            is_steady=requirements.is_steady,
+            needs_walls=requirements.needs_sandbox,
+            running=sums.running,
+            waiting=sums.waiting,
+            load=load,
+        )
+
+
+def _member_capacity(member: ClusterMember, worker: Worker | None) -> MemberCapacity:
+    offer = worker.offer if worker is not None else member.offer
+    return MemberCapacity(
+        id=member.id,
+        labels=member.labels,
+        queues=member.queues,
+        slots=member.slots,
+        offer=None if offer is None else offer.size,
+        held=worker.reserved_resources if worker is not None and worker.holding else None,
+        has_walls=None if worker is None else worker.has_sandbox,
+        takes_tasks=worker is not None and worker.capacity > 0,
+    )

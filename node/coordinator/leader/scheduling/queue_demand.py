@@ -1,0 +1,201 @@
+"""How much work each queue has for how many runners: what scaling goes by.
+
+Workers tell with each heartbeat how many of their runners are busy; the scheduler counts what it hands out. From both
+follows what a task costs, and so how many more runners would have done the backlog within CLEAR_S. Volatile, and not
+missed for long: a new leader has the backlog and its age from the state, the rest within a second from the workers.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence, Sized
+from typing import Final
+
+from msgspec.structs import asdict
+
+from node.coordinator.leader.scheduling.queue_position import backlog_by_region
+from node.coordinator.leader.scheduling.scheduler import Scheduler
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.operations import QueueDemand, QueueDemandInRegions
+from node.language.policies.resources import amounts_of
+
+SAMPLE_INTERVAL_S: Final = 1.0
+"""Between two counts of what was handed out."""
+RATE_WINDOW_S: Final = 10.0
+"""A rate is the mean of about so long."""
+BACKLOG_CLEAR_S: Final = 10.0
+"""A backlog is worth as many runners as would have done it in this time: some seconds more than a worker needs to
+start."""
+DEFAULT_QUEUE: Final = "default"
+"""The queue that exists whether or not anybody speaks of it."""
+
+
+class DispatchRate:
+    """Of one queue. Right from the first look on: the time before counts nothing."""
+
+    __slots__ = ("_mean", "_total", "_weight")
+
+    def __init__(self, total: int) -> None:
+        self._total = total
+        self._mean = 0.0
+        self._weight = 0.0  # how much of the mean is of the time since the beginning
+
+    def sample(self, total: int, span_s: float) -> None:
+        """`total` were handed out by now."""
+        count = (
+            total - self._total if total >= self._total else total
+        )  # fewer: the queue was forgotten, and came back
+        self._total = total
+        share = 1.0 - math.exp(-span_s / RATE_WINDOW_S)
+        self._mean += (count / span_s - self._mean) * share
+        self._weight += (1.0 - self._weight) * share
+
+    @property
+    def per_s(self) -> float:
+        """The mean."""
+        return self._mean / self._weight if self._weight else 0.0
+
+
+class DemandTracker:
+    """Owner of the rates of one leader."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._rates: dict[str, DispatchRate] = {}
+        self._region_rates: dict[str, DispatchRate] = {}
+        self._region_totals: Counter[str] = Counter()
+        self._sampled_at: float | None = None
+        self.is_known = True
+        """Have all workers told how busy they are? A new leader is asked again: who scales by half of the load ends
+        workers that are needed."""
+
+    def clear(self) -> None:
+        """This node leads no more."""
+        self._rates.clear()
+        self._region_rates.clear()
+        self._region_totals.clear()
+        self._sampled_at = None
+
+    def sample(self, now: float) -> None:
+        """Count what was handed out. Called often; `now` is monotonic."""
+        if self._sampled_at is None:
+            self._rates = {
+                name: DispatchRate(total) for name, total in self._scheduler.dispatched_by_queue().items()
+            }
+            self._sampled_at = now
+            return
+        span_s = now - self._sampled_at
+        if span_s < SAMPLE_INTERVAL_S:
+            return
+        self._sampled_at = now
+        totals = self._scheduler.dispatched_by_queue()
+        for name in [name for name, rate in self._rates.items() if name not in totals and rate.per_s < 0.001]:
+            del self._rates[name]
+        for name in {**self._rates, **totals}:
+            self._rates.setdefault(name, DispatchRate(0)).sample(totals.get(name, 0), span_s)
+        for region in self._region_totals:
+            self._region_rates.setdefault(region, DispatchRate(0)).sample(self._region_totals[region], span_s)
+
+    def count_by_region(self, batches: Iterable[tuple[Worker, Sized]]) -> None:
+        """These are handed out. Called only while a worker stands outside of the leader's region."""
+        for worker, batch in batches:
+            self._region_totals[worker.region] += len(batch)
+
+    def per_s_by_region(self, own: str) -> dict[str, float]:
+        """Tasks handed out; `own` is the leader's region."""
+        if self._scheduler.multi_region is None:
+            return {own: sum(rate.per_s for rate in self._rates.values())}
+        return {region: rate.per_s for region, rate in self._region_rates.items()}
+
+    def views(self, cluster_time: float, also: str | None = None) -> list[QueueDemand]:
+        """All queues together (name ""), then each that has work, had some lately, or is named; `also` too."""
+        scheduler = self._scheduler
+        backlog = scheduler.backlog()
+        names = {DEFAULT_QUEUE, *backlog, *self._rates}
+        if also is not None:
+            names.add(also)
+        for worker in scheduler.workers.values():
+            names.update(worker.queues or ())
+        oldest = scheduler.oldest()
+        scalable_backlog = dict(backlog)  # what more of them would help
+        lanes = scheduler.waiting_reasons()
+        for lane in lanes:
+            if lane.is_bounded or lane.queue in scheduler.paused_queues:
+                scalable_backlog[lane.queue] -= lane.waiting
+        return [
+            self._view(name, backlog, scalable_backlog, oldest, cluster_time, backlog_by_region(lanes, name))
+            for name in ("", *sorted(names))
+        ]
+
+    def done_per_s(self, workers: Sequence[Worker]) -> float:
+        """Tasks handed out of the queues that these take."""
+        return sum(
+            rate.per_s
+            for queue, rate in self._rates.items()
+            if any(worker.accepts(queue) for worker in workers)
+        )
+
+    def _view(
+        self,
+        name: str,
+        backlog: Mapping[str, int],
+        scalable_backlog: Mapping[str, int],
+        oldest: Mapping[str, float],
+        cluster_time: float,
+        in_regions: dict[str, int],
+    ) -> QueueDemand:
+        eligible = [
+            worker
+            for worker in self._scheduler.workers.values()
+            if worker.capacity and (not name or worker.accepts(name))
+        ]
+        here = {queue for queue in backlog if name in ("", queue)}
+        slots, busy = sum(worker.slots for worker in eligible), sum(map(_busy, eligible))
+        wanted = sum(scalable_backlog[queue] for queue in here)
+        others = [worker for worker in eligible if not worker.votes]
+        view = QueueDemand(
+            name=name,
+            backlog=sum(backlog[queue] for queue in here),
+            oldest_age_s=max(
+                [cluster_time - oldest[queue] for queue in here if queue in oldest], default=0.0
+            ),
+            drain_per_s=sum(rate.per_s for queue, rate in self._rates.items() if name in ("", queue)),
+            load=busy
+            + runners_for_backlog(wanted, busy=busy, slots=slots, done_per_s=self.done_per_s(eligible)),
+            slots=slots,
+            slots_busy=busy,
+            slots_voters=slots - sum(worker.slots for worker in others),
+            workers=len(others),
+        )
+        return QueueDemandInRegions(**asdict(view), by_region=in_regions) if in_regions else view
+
+
+def runners_for_backlog(waiting: int, *, busy: float, slots: int, done_per_s: float) -> float:
+    """How many more runners would have done what waits within CLEAR_S; never more than one for each task.
+
+    What a task costs follows from how many runners are busy with how many tasks a second. Where none has ended yet,
+    or nobody works, nothing is known of it: then as many again as there are.
+    """
+    if not done_per_s or not busy:
+        return float(min(waiting, max(slots, 1)))
+    return min(float(waiting), waiting * busy / done_per_s / BACKLOG_CLEAR_S)
+
+
+def slots_busy(worker: Worker) -> float:
+    """Of its runners; one that does not tell is busy with what it has."""
+    if worker.busy is not None:
+        return worker.busy
+    return float(min(len(worker.running) - len(worker.holding), worker.slots))
+
+
+def _busy(worker: Worker) -> float:
+    """The same; but a node of whose processors, memory or things a part is reserved is at least by that part busy."""
+    if not worker.holding or worker.offer is None:
+        return slots_busy(worker)
+    capacity = amounts_of(worker.offer.size)
+    part = max(
+        amount / max(capacity.get(name, 0), amount, 1)
+        for name, amount in amounts_of(worker.reserved_resources).items()
+    )
+    return max(slots_busy(worker), part * worker.slots)

@@ -1,0 +1,242 @@
+"""What the scheduler tells of those that wait: how many, behind whom, and who could take them. It changes nothing."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from node.coordinator.leader.scheduling.lanes import (
+    NO_DRILL_LABEL,
+    NON_PREEMPTIBLE_LABEL,
+    PACKAGE_LABEL,
+    SANDBOX_LABEL,
+    Labels,
+    Lane,
+    LaneEntry,
+    LaneKey,
+    with_sandbox_label,
+)
+from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator, can_contain, could_take
+from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
+from node.coordinator.leader.scheduling.unschedulable import UnschedulableReason, why_unschedulable
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.language.messages import ResourceSize
+from node.language.policies.placement import to_policy_fields
+from node.language.policies.regions import REGION
+from node.language.policies.resources import size_text
+
+
+class WaitingReason(Struct, frozen=True, kw_only=True):
+    """A lane with work in it: how much waits, and who could take it."""
+
+    queue: str
+    labels: dict[str, str]  # required
+    waiting: int
+    workers_fitting: int  # that take this queue and have the labels, with room or without
+    slots_free: int  # of these
+    by_priority: dict[str, int] = {}
+    waiting_since: float = 0.0  # cluster time since which the one that has waited longest has waited
+    needs_walls: bool = False
+    package: str = ""  # that they need
+    size: ResourceSize | None = None  # of each
+    is_steady: bool = False  # they stay off pre-emptible nodes
+    is_bounded: bool = False  # they wait for their tenant's quota
+
+    def to_stats(self) -> dict[str, object]:
+        """For /v1/stats."""
+        size = None if self.size is None else size_text(self.size)
+        return asdict(self) | {"size": size} | to_policy_fields(self.labels)
+
+
+class AttemptQueuePosition(Struct, frozen=True, kw_only=True):
+    """Where one attempt stands among what waits in its queue."""
+
+    queue: str
+    labels: dict[str, str]
+    priority: int
+    flow: str
+    is_owed: bool  # a write that had its turn: its priority counts no more
+    ahead_granted: int  # writes that had their turn, of whatever priority
+    ahead_priority: int  # other attempts of a higher priority in the queue
+    ahead_flow: int  # of its own flow and priority that came before it
+    waiting_priority: int  # of its priority, all flows, itself included
+    since: float  # cluster time
+    ages_at: float | None  # cluster time from which it competes as the highest; None: it never does
+    workers_fitting: int
+    slots_fitting: int
+    workers_live: int
+    needs_sandbox: bool = msgspec.field(default=False, name="needs_walls")
+    without_sandbox: dict[str, str] = msgspec.field(
+        default={}, name="without_walls"
+    )  # workers that would take it otherwise, and what each one lacks
+    package: str = ""  # that it needs
+    without_package: dict[str, str] = {}  # as `without_walls`
+    lack: UnschedulableReason | None = None  # what keeps it waiting beside those that are ahead
+
+
+def backlog_by_region(lanes: Iterable[WaitingReason], queue: str = "") -> dict[str, int]:
+    """How many wait that require a region: of one queue, or of all."""
+    counts: Counter[str] = Counter()
+    for lane in lanes:
+        if REGION in lane.labels and queue in ("", lane.queue):
+            counts[lane.labels[REGION]] += lane.waiting
+    return dict(sorted(counts.items()))
+
+
+def _node_labels(required: Labels) -> dict[str, str]:
+    """Those that a node is started with."""
+    return dict(
+        each
+        for each in required
+        if each[0] != PACKAGE_LABEL and each not in (SANDBOX_LABEL, NON_PREEMPTIBLE_LABEL, NO_DRILL_LABEL)
+    )
+
+
+class QueueInspector:
+    """Of one scheduler, whose lanes with work and whose workers it sees as they change."""
+
+    def __init__(
+        self,
+        busy: Mapping[LaneKey, Lane],
+        workers: Mapping[str, Worker],
+        allocator: ResourceAllocator,
+        quotas: ResourceQuotas,
+        aging_s: float,
+    ) -> None:
+        self._busy = busy
+        self._workers = workers
+        self._allocator = allocator
+        self._quotas = quotas
+        self._aging_s = aging_s
+
+    def waiting_reasons(self) -> list[WaitingReason]:
+        """Who could take what waits, lane by lane."""
+        found = []
+        kinds: dict[tuple[str, Labels], dict[ResourceSize | None, tuple[int, int]]] = {}
+        for (name, required, *_), lane in self._busy.items():
+            if (name, required) not in kinds:
+                kinds[name, required] = self._by_offer(name, required)
+            fitting = [
+                sums
+                for offer, sums in kinds[name, required].items()
+                if lane.size is None or (offer is not None and can_contain(offer, lane.size))
+            ]
+            oldest = lane.oldest()
+            reason = WaitingReason(
+                queue=name,
+                labels=_node_labels(required),
+                package=dict(required).get(PACKAGE_LABEL, ""),
+                waiting=lane.count,
+                workers_fitting=sum([count for count, _ in fitting]),
+                slots_free=sum([free for _, free in fitting]),
+                by_priority={
+                    str(priority): level.count
+                    for priority, level in enumerate(lane.levels)
+                    if level is not None and level.count
+                },
+                waiting_since=oldest.since if oldest is not None else 0.0,
+                needs_walls=SANDBOX_LABEL in required,
+                size=lane.size,
+                is_steady=NON_PREEMPTIBLE_LABEL in required,
+                is_bounded=oldest is not None and not self._quotas.admits(oldest),
+            )
+            found.append(reason)
+        return found
+
+    def _by_offer(self, queue: str, required: Labels) -> dict[ResourceSize | None, tuple[int, int]]:
+        """(how many, their free slots) of the workers that take these."""
+        found: dict[ResourceSize | None, tuple[int, int]] = {}
+        for worker in self._workers.values():
+            if worker.accepts(queue, required):
+                offer = None if worker.offer is None else worker.offer.size
+                count, free = found.get(offer, (0, 0))
+                found[offer] = count + 1, free + max(worker.free, 0)
+        return found
+
+    def _fitting(self, lane: Lane) -> list[Worker]:
+        """Who takes attempts of this lane, with room or without."""
+        if lane.size is not None:
+            return [worker for worker in self._workers.values() if could_take(worker, lane)]
+        return [worker for worker in self._workers.values() if worker.accepts(*lane.key[:2])]
+
+    def queue_position(self, entry: LaneEntry) -> AttemptQueuePosition:
+        """Where it stands."""
+        name, required = entry.lane.key[:2]
+        lanes = [lane for lane in self._busy.values() if lane.queue is entry.lane.queue]
+        levels = [
+            (priority, level)
+            for lane in lanes
+            for priority, level in enumerate(lane.levels)
+            if level is not None
+        ]
+        higher = sum(level.count for priority, level in levels if priority > entry.priority)
+        owed = [other for lane in lanes for other in lane.owed if other.ready is not None]
+        higher -= sum(other.priority > entry.priority for other in owed)
+        fitting, own = self._fitting(entry.lane), entry.lane.levels[entry.priority]
+        assert own is not None, "it was pushed"
+        return AttemptQueuePosition(
+            queue=name,
+            labels=_node_labels(required),
+            package=dict(required).get(PACKAGE_LABEL, ""),
+            priority=entry.priority,
+            flow=(entry.inner or entry.account).key,
+            is_owed=entry.is_owed,
+            ahead_granted=sum(not entry.is_owed or other.number < entry.number for other in owed),
+            ahead_priority=0 if entry.is_owed else higher,
+            ahead_flow=0 if entry.is_owed else own.count_before(entry),
+            waiting_priority=sum(level.count for priority, level in levels if priority == entry.priority),
+            since=entry.since,
+            ages_at=entry.since + self._aging_s if self._aging_s < float("inf") else None,
+            workers_fitting=len(fitting),
+            slots_fitting=sum(worker.capacity for worker in fitting),
+            workers_live=len(self._workers),
+            needs_sandbox=SANDBOX_LABEL in required,
+            without_sandbox=self._without_sandbox(name, required),
+            without_package=self._without_package(name, required),
+            lack=self._why_unschedulable(entry),
+        )
+
+    def _why_unschedulable(self, entry: LaneEntry) -> UnschedulableReason | None:
+        return why_unschedulable(entry, self._workers.values(), self._allocator, self._quotas)
+
+    def _without_package(self, queue: str, required: Labels) -> dict[str, str]:
+        """Who has the queue and the labels of this lane and lacks its package, and why."""
+        pin, labels = dict(required).get(PACKAGE_LABEL, ""), tuple(_node_labels(required).items())
+        return {
+            worker.id: worker.why_lacks_package(pin)
+            for worker in (self._workers.values() if pin else ())
+            if worker.slots > 0 and worker.why_lacks_package(pin) and worker.accepts(queue, labels)
+        }
+
+    def _without_sandbox(self, queue: str, required: Labels) -> dict[str, str]:
+        """Who would take attempts of this lane if it had walls, and what it lacks."""
+        labels = with_sandbox_label(required, False)
+        return {
+            worker.id: worker.why_no_sandbox
+            for worker in (self._workers.values() if SANDBOX_LABEL in required else ())
+            if worker.slots > 0 and not worker.has_sandbox and worker.accepts(queue, labels)
+        }
+
+    def why_not_taken(self, entry: LaneEntry) -> str:
+        """For people."""
+        if (lack := self._why_unschedulable(entry)) is not None:
+            return lack.text
+        queue, required = entry.lane.key[:2]
+        requirements = f"queue {queue!r}"
+        if others := [each for each in required if each[0] != REGION]:
+            requirements += " with " + ", ".join(
+                value if name in ("", PACKAGE_LABEL) else f"{name}={value}" for name, value in others
+            )
+        if len(others) < len(required):
+            requirements += f" in region {dict(required)[REGION]}"
+        fitting = [worker for worker in self._workers.values() if worker.accepts(queue, required)]
+        if not fitting:
+            return f"none of {len(self._workers)} live workers takes {requirements}"
+        slots = sum(worker.capacity for worker in fitting)
+        if not slots:
+            return f"every worker that takes {requirements} is draining or full ({len(fitting)} of them)"
+        return f"{len(fitting)} workers with {slots} slots take {requirements}, and all were busy with other steps"

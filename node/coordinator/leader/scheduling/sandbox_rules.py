@@ -1,0 +1,70 @@
+"""What goes only to workers that have walls: attempts with a Python step, of a tenant that has a `connect` rule."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.authorization.policies import load_policies
+from node.coordinator.state.auth.rbac import ALL, RbacTables
+from node.coordinator.state.effects import ReadyAttempt
+from node.language.messages import ControlPlan, SegmentPlan
+from node.language.mocks.provided_results import TEST_RUN_TYPES
+from node.language.steps.registry import LEVEL1
+from node.language.v2.step_types import SHAPES
+
+_BUILT_IN: Final = {
+    1: frozenset({*LEVEL1, *TEST_RUN_TYPES}),
+    2: frozenset({*SHAPES, *TEST_RUN_TYPES} - {"task"}),
+}
+
+
+def is_python(step_type: str, level: int) -> bool:
+    """Does a step of this type run a user's function?"""
+    return step_type not in _BUILT_IN[level]
+
+
+def has_python(plan: ControlPlan, segment: SegmentPlan) -> bool:
+    """Does one of its steps?"""
+    return not _BUILT_IN[plan.level].issuperset(map(plan.step_types.__getitem__, segment.steps))
+
+
+class StepRuleCache:
+    """What the rules of each tenant say of steps at all. A text is read once."""
+
+    def __init__(self) -> None:
+        self._parsed: dict[str, tuple[str, frozenset[str]]] = {}
+        self._rights: RbacTables | None = None
+        self._changes = 0
+        self._sandboxed: dict[str, bool] = {}  # by tenant, as of these two: it is asked for each task
+
+    def actions(self, rights: RbacTables, tenant: str) -> frozenset[str]:
+        """Those of steps that a rule names, of the tenant or of all."""
+        return self._actions_of(rights, ALL) | self._actions_of(rights, tenant)
+
+    def has_sandbox(self, rights: RbacTables, tenant: str) -> bool:
+        """As `StepJudge.has_walls`."""
+        return "connect" in self._actions_of(rights, ALL) or "connect" in self._actions_of(rights, tenant)
+
+    def needs_sandbox(self, rights: RbacTables, ready: ReadyAttempt) -> bool:
+        """By the rules as they are now."""
+        if rights is not self._rights or rights.text_changes != self._changes:
+            self._rights, self._changes, self._sandboxed = rights, rights.text_changes, {}
+        tenant, program, segment = ready.execution.tenant, ready.program, ready.attempt.segment
+        if tenant not in self._sandboxed:
+            self._sandboxed[tenant] = self.has_sandbox(rights, tenant)
+        if not self._sandboxed[tenant]:
+            return False
+        if segment not in program.runs_python:
+            program.runs_python[segment] = has_python(program.plan, program.segments[segment])
+        return program.runs_python[segment]
+
+    def _actions_of(self, rights: RbacTables, owner: str) -> frozenset[str]:
+        row = rights.texts.get(owner)
+        if row is None:
+            self._parsed.pop(owner, None)
+            return frozenset()
+        known = self._parsed.get(owner)
+        if known is None or known[0] is not row.text:
+            actions = frozenset(action for rule in load_policies(row.text) for action in rule.step_actions)
+            known = self._parsed[owner] = row.text, actions
+        return known[1]

@@ -1,0 +1,713 @@
+"""The leader's view of work: what is ready, who has room, what is out. Volatile: rebuilt from the state.
+
+Attempts of one queue that ask for the same labels wait in one lane. What a worker gets next, of all that it may take:
+
+1. A write that had its turn: it was granted for a slot, or could not be started. Were the slot given to the next, more
+   and more would be granted that do not run (docs/adr/0005-write-attempts-are-granted-by-a-window.md).
+2. Of each queue one hand-out in `aging_every` goes to what has waited `aging_s`, the longest waiting first. Beside
+   other flows of its own priority that is no greater part of the time.
+3. Else the highest priority, in whatever lane it waits. Queues that have work of it take turns.
+4. Within a queue and priority the *flow* that has had least: the time that it occupies, divided by its weight, is
+   counted in an `Account`, as expected at the hand-out and set right by the report; a flow that comes back after a
+   pause, or was passed over, starts with what the flow served last has (start-time fair queueing, as in stride
+   schedulers), so that nobody saves up. Whoever pushes an attempt names its flow. The flows of a tenant with a share
+   divide that among them.
+5. Within a flow first in, first out. Others than writes that could not be started come back in front of their priority.
+
+Each hand-out costs the logarithm of the number of lanes and flows, however much waits. docs/adr/0013-flow.md says why.
+workers.py tells who gets it, nearest.py among regions; but while other lanes have work, a granted write goes where a
+slot was kept for it.
+
+Attempts with a size take no slot: they have the same order among themselves, and room.py tells who gets them. Those of
+a tenant with a quota wait while that is used (bounds.py).
+
+Nothing here is durable, and nothing needs to be: the state says which attempts are ACTIVE, workers say which they run.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from itertools import islice
+from typing import Final
+
+from node.coordinator.leader.scheduling.lane_order import LaneOrder
+from node.coordinator.leader.scheduling.lanes import (
+    IDLE_LANES_MAX,
+    PRIORITIES,
+    FairShareLedger,
+    FlowAccount,
+    Labels,
+    Lane,
+    LaneClaim,
+    LaneEntry,
+    LaneKey,
+    ReadyQueue,
+)
+from node.coordinator.leader.scheduling.queue_position import (
+    AttemptQueuePosition,
+    QueueInspector,
+    WaitingReason,
+)
+from node.coordinator.leader.scheduling.region_selection import MultiRegionContext, RegionalCandidates
+from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator
+from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
+from node.coordinator.leader.scheduling.worker_selection import PendingGrant, Worker, WorkerCandidates
+from node.coordinator.state.auth.access import Quota
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.enum_constants import STAGE_ACTIVE, STAGE_QUEUED
+from node.coordinator.state.state import AttemptKey, Stage, size_of
+from node.language.policies.policy import PREFER
+
+SIZED_AT_ONCE: Final = 32
+"""Hand-outs of one look at attempts with a size: each one compares the workers."""
+
+
+def labels_of(labels: Mapping[str, str]) -> tuple[Labels, Labels]:
+    """(required, preferred) of the labels in a step's policy."""
+    if not labels:
+        return (), ()
+    required = {name: value for name, value in labels.items() if not name.startswith(PREFER)}
+    preferred = {
+        name.removeprefix(PREFER): value for name, value in labels.items() if name.startswith(PREFER)
+    }
+    return tuple(sorted(required.items())), tuple(sorted(preferred.items()))
+
+
+def key_of(ready: ReadyAttempt) -> AttemptKey:
+    """The attempt's name in the whole cluster."""
+    return (ready.execution.id, ready.attempt.segment, ready.scope.path, ready.number)
+
+
+def is_current(ready: ReadyAttempt) -> bool:
+    """Does the state still want this attempt dispatched (or granted)?"""
+    attempt = ready.attempt
+    return (
+        attempt.number == ready.number
+        and attempt.stage <= STAGE_ACTIVE
+        and ready.scope.attempts.get(attempt.segment) is attempt
+        and ready.scope.failed is None
+        and not ready.execution.ending
+        and not ready.execution.status
+    )
+
+
+def _accounts(
+    ledger: FairShareLedger, tenant: str, share: float, flow: str, weight: float
+) -> tuple[FlowAccount, FlowAccount]:
+    """Of a tenant with a share, and of one of its flows; both have one more waiting."""
+    account = ledger.account(f"{tenant}\n", share)  # no flow is called so
+    if account.inner is None:
+        account.inner = FairShareLedger()
+    return account, account.inner.account(flow, weight)
+
+
+class Scheduler:
+    """Owner of ready queues and workers. All methods are called on the event loop."""
+
+    def __init__(self, *, aging_s: float = 300.0, aging_every: int = 4) -> None:
+        self._aging_s = aging_s
+        self._aging_every = aging_every
+        self._queues: dict[str, ReadyQueue] = {}
+        self._lanes: dict[LaneKey, Lane] = {}
+        self._busy: dict[LaneKey, Lane] = {}  # those with work
+        self._waiting: dict[AttemptKey, LaneEntry] = {}
+        self._sized = ReadyQueue("")  # of all lanes with a size
+        self._busy_sized: dict[Lane, None] = {}
+        self.needs_sized_pass = False
+        """One with a size has come, or room for one may have, since `assign_sized`."""
+        self.quotas = ResourceQuotas(aging_s=aging_s, aging_every=aging_every)
+        self._allocator = ResourceAllocator(self.quotas, aging_s=aging_s, aging_every=aging_every)
+        self.charged: dict[AttemptKey, LaneEntry] = {}
+        """Of what is out: those whose flow had others beside it."""
+        self._awaiting_grant: dict[AttemptKey, Worker] = {}
+        self._assigned: dict[AttemptKey, Worker] = {}  # who runs it
+        self._hedged: dict[AttemptKey, Worker] = {}  # who runs it too (hedges.py)
+        self._by_tenant: defaultdict[str, int] = defaultdict(int)  # waiting attempts
+        self._number = 0  # of attempts pushed
+        self._turn = 0  # hand-outs
+        self.workers: dict[str, Worker] = {}
+        self.multi_region: MultiRegionContext | None = None
+        """None: they all stand in the leader's region."""
+        self._inspector = QueueInspector(self._busy, self.workers, self._allocator, self.quotas, aging_s)
+        self.on_worker_added: Callable[[], None] = lambda: None
+        """One has come."""
+        self.on_withdrawn: Callable[[], None] = lambda: None
+        """An attempt has gone for which room or quota may have been kept: others are to be handed out."""
+        self.paused_queues: Collection[str] = ()
+        """Nothing of these is handed out. Whoever changes it has `assign` called."""
+        self.dispatched_total = 0
+        self.aged_total = 0  # of these: because they had waited long enough
+
+    # ---- workers ---------------------------------------------------------------------------------------------
+
+    def add_worker(self, worker: Worker) -> None:
+        """A worker with room has come."""
+        self.workers[worker.id] = worker
+        self.needs_sized_pass = True
+        self.on_worker_added()
+
+    def remove_worker(self, worker_id: str) -> list[ReadyAttempt]:
+        """It is gone; these are what nobody but it had."""
+        worker = self.workers.pop(worker_id, None)
+        if worker is None:
+            return []
+        for key in worker.reserved:
+            self._awaiting_grant.pop(key, None)
+            self.quotas.release(key)
+        return [ready for key, ready in worker.running.items() if self._unassign(worker, key)]
+
+    def release(self, worker_id: str, key: AttemptKey) -> ReadyAttempt | None:
+        """An attempt of this worker has ended: its slot is free. None if it was not known to be there."""
+        worker = self.workers.get(worker_id)
+        ready = worker.running.pop(key, None) if worker is not None else None
+        if worker is not None and ready is not None:
+            if self._hedged:
+                self._unassign(worker, key)
+            else:
+                del self._assigned[key]
+                if self.charged:
+                    self.charged.pop(key, None)
+                if self.quotas.claims:
+                    self.quotas.release(key)
+            if worker.holding and worker.holding.pop(key, None) is not None:
+                self.needs_sized_pass = True
+            handed = worker.dispatched.pop(key, None)
+            if handed is not None:
+                worker.work_s = worker.work_s - handed[1] if worker.dispatched else 0.0
+            if worker.stopping:
+                worker.stopping.pop(key, None)
+            if worker.finishing:
+                worker.finishing.pop(key, None)
+            if worker.waiting:
+                worker.waiting.pop(key, None)
+        return ready
+
+    def _unassign(self, worker: Worker, key: AttemptKey) -> bool:
+        """The worker does not run it any more. True: nobody does."""
+        other = self._hedged.pop(key, None) if self._hedged else None
+        if other is None:
+            self._assigned.pop(key, None)
+            self.charged.pop(key, None)
+            self.quotas.release(key)
+            return True
+        if self._assigned[key] is worker:
+            self._assigned[key] = other
+        return False
+
+    def hedge_worker_for(self, key: AttemptKey, queue: str, required: Labels) -> Worker | None:
+        """Who could run an attempt beside the worker that has it: the nearest with most room, or None."""
+        if key in self._hedged:
+            return None
+        current = self._assigned[key]
+        fitting = [
+            w for w in self.workers.values() if w is not current and w.free > 0 and w.accepts(queue, required)
+        ]
+        return max(fitting, key=lambda worker: (-worker.way_s, worker.free), default=None)
+
+    def assign_hedge(self, ready: ReadyAttempt, worker: Worker) -> None:
+        """A second worker has this attempt."""
+        key = key_of(ready)
+        assert key in self._assigned, "somebody has it"
+        assert key not in self._hedged, "two are enough"
+        worker.running[key] = ready
+        self._hedged[key] = worker
+
+    def cancel(self, key: AttemptKey) -> None:
+        """Tell whoever has it to stop, this once."""
+        for where in (self._assigned, self._hedged):
+            worker = where.get(key)
+            if worker is not None:
+                worker.sink.cancel(*key)
+
+    def stop(self, key: AttemptKey, *, gently: bool = False) -> None:
+        """Whoever has it is to stop. They are told now, and by `stop_again` until it has ended: words get lost."""
+        for where in (self._assigned, self._hedged):
+            worker = where.get(key)
+            if worker is not None:
+                worker.stopping[key] = gently and worker.stopping.get(key, True)
+                worker.sink.cancel(*key, gently=gently)
+
+    def let_finish(self, key: AttemptKey, *, cancelled: bool) -> None:
+        """Tell the worker of a write not to start it, but to let it finish if it is running."""
+        worker = self._assigned[key]
+        worker.finishing[key] = cancelled
+        worker.sink.give_back(key, cancelled=cancelled)
+
+    def resend_stops(self, worker_id: str) -> None:
+        """Repeat `let_finish` and `stop` for the attempts that a worker still has, because messages can be lost."""
+        worker = self.workers[worker_id]
+        for key, cancelled in worker.finishing.items():
+            worker.sink.give_back(key, cancelled=cancelled)
+        for key, gently in worker.stopping.items():
+            worker.sink.cancel(*key, gently=gently)
+
+    def undo_dispatch(self, key: AttemptKey) -> None:
+        """`assign` gave this one to a worker, and it does not go there."""
+        self.release(self._assigned[key].id, key)
+        self.dispatched_total -= 1
+
+    def adopt(self, worker_id: str, ready: ReadyAttempt) -> Worker:
+        """A worker that is here runs this attempt already; nobody else is known to."""
+        worker = self.workers[worker_id]
+        key = key_of(ready)
+        assert key not in self._assigned, "an attempt is with one worker"
+        worker.running[key] = ready
+        self._assigned[key] = worker
+        self.quotas.claim(key, ready)
+        if (size := size_of(ready.program, ready.attempt)) is not None:
+            worker.holding[key] = size, worker.since
+        return worker
+
+    def set_quotas(self, quotas: Mapping[str, Quota]) -> None:
+        """These bound what is out from here on. What waits has to be pushed `anew`."""
+        dispatched = [(key, ready) for _, key, ready in self.all_running()]
+        dispatched += [
+            (key, reservation.ready)
+            for worker in self.workers.values()
+            for key, reservation in worker.reserved.items()
+        ]
+        self.quotas.set_quotas(quotas, dispatched)
+        self.needs_sized_pass = True
+
+    @staticmethod
+    def correct_charge(entry: LaneEntry, occupied_s: float) -> None:
+        """One of `charged` has ended, and occupied so much."""
+        assert entry.charged_s is not None, "it had its turn"
+        entry.account.correct_charge(occupied_s - entry.charged_s)
+        if entry.inner is not None:
+            entry.inner.correct_charge(occupied_s - entry.charged_s)
+
+    @property
+    def capacity(self) -> int:
+        """Slots of all workers together."""
+        return sum(worker.capacity for worker in self.workers.values())
+
+    @property
+    def running(self) -> int:
+        """Attempts that are out."""
+        return len(self._assigned)
+
+    def is_running(self, key: AttemptKey) -> bool:
+        """Is this attempt with a worker?"""
+        return key in self._assigned
+
+    def running_keys(self) -> list[AttemptKey]:
+        """All that are."""
+        return list(self._assigned)
+
+    def has(self, worker_id: str, key: AttemptKey) -> bool:
+        """Is it with this one?"""
+        worker = self.workers.get(worker_id)
+        return worker is not None and key in worker.running
+
+    # ---- work ------------------------------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def push(
+        self,
+        ready: ReadyAttempt,
+        queue: str,
+        priority: int,
+        *,
+        labels: tuple[Labels, Labels] = ((), ()),
+        flow: str = "",
+        weight: float = 1.0,
+        share: float | None = None,
+        claim: LaneClaim | None = None,
+        in_front: bool = False,
+        anew: bool = False,
+    ) -> None:
+        """Queue an attempt. One that was granted, and with `in_front` one that had its turn, goes before its equals;
+        if it writes, before all. `share`: of its tenant. `anew`: one that waits elsewhere moves here."""
+        key = key_of(ready)
+        reservation = self._release_grant_reservation(key) if self._awaiting_grant else None
+        if reservation is not None:
+            in_front = True
+        lane_key = (queue, *labels, claim)
+        known = self._waiting.get(key)
+        if known is not None:
+            has_share = known.inner is not None
+            if not anew or (known.lane.key == lane_key and has_share == (share is not None)):
+                known.ready = ready
+                if share is not None and has_share:
+                    known.account.share = 1.0 / share
+                return
+            in_front = known.front
+            self.withdraw(key)
+        lane = self._busy.get(lane_key) or self._lane(lane_key)
+        if not 0 <= priority < PRIORITIES:
+            priority = 0 if priority < 0 else PRIORITIES - 1
+        tenant, inner = ready.execution.tenant, None
+        if share is None:
+            account = lane.queue.ledger_of(priority).account(flow, weight)
+        else:
+            account, inner = _accounts(lane.queue.ledger_of(priority), tenant, share, flow, weight)
+        self._number += 1
+        self._by_tenant[tenant] += 1
+        since = ready.attempt.since
+        is_owed = in_front and ready.program.writes[key[1]]
+        entry = LaneEntry(
+            key, ready, lane, priority, account, self._number, since, in_front, is_owed, "", inner
+        )
+        if reservation is not None:
+            entry.granted_for, entry.charged_s = reservation
+        if lane.size is not None:
+            self.needs_sized_pass = True
+        self._waiting[key] = entry
+        lane.push(entry)
+
+    def _release_grant_reservation(self, key: AttemptKey) -> tuple[str, float | None] | None:
+        """No room is kept for its grant any more. (where that was, what it was charged), if any was."""
+        worker = self._awaiting_grant.pop(key, None)
+        if worker is None:
+            return None
+        worker.holding.pop(key, None)
+        self.quotas.release(key)
+        return worker.id, worker.reserved.pop(key).charged_s
+
+    def _lane(self, key: LaneKey) -> Lane:
+        """The lane, which gets work now."""
+        lane = self._lanes.get(key)
+        if lane is None:
+            if len(self._lanes) > len(self._busy) + IDLE_LANES_MAX:
+                self._forget_lanes()
+            queue = self._queues.get(key[0])
+            if queue is None:
+                queue = self._queues[key[0]] = ReadyQueue(key[0])
+            queue.lanes += 1
+            is_sized = key[3] is not None and key[3].size is not None
+            lane = self._lanes[key] = Lane(key, self._sized if is_sized else queue)
+        self._busy[key] = lane
+        if lane.size is not None:
+            self._busy_sized[lane] = None
+        return lane
+
+    def _forget_lanes(self) -> None:
+        for key in [key for key in self._lanes if key not in self._busy]:
+            for level in filter(None, self._lanes.pop(key).levels):
+                level.close()
+            queue = self._queues[key[0]]
+            queue.lanes -= 1
+            if not queue.lanes:
+                del self._queues[queue.name]
+
+    @property
+    def has_sized(self) -> bool:
+        """Does an attempt with a size wait?"""
+        return bool(self._busy_sized)
+
+    def waiting_of(self, tenant: str) -> int:
+        """Waiting attempts of one tenant."""
+        return self._by_tenant.get(tenant, 0)
+
+    def _remove(self, entry: LaneEntry) -> None:
+        lane = entry.lane
+        assert entry.ready is not None, "it still waits"
+        tenant = entry.ready.execution.tenant
+        self._by_tenant[tenant] -= 1
+        if not self._by_tenant[tenant]:
+            del self._by_tenant[tenant]
+        lane.remove(entry)
+        if not lane.count:
+            del self._busy[lane.key]
+            if lane.size is not None:
+                del self._busy_sized[lane]
+
+    def withdraw(self, key: AttemptKey) -> ReadyAttempt | None:
+        """Take an attempt out before it is handed out; None if it is not waiting."""
+        entry = self._waiting.pop(key, None)
+        if self._release_grant_reservation(key) is not None or (
+            entry is not None and entry.lane.key[3] is not None
+        ):
+            self.needs_sized_pass = True
+            self.on_withdrawn()
+        if entry is None:
+            return None
+        ready = entry.ready
+        self._remove(entry)
+        entry.lane.compact(entry)
+        return ready
+
+    def waiting_keys(self) -> list[AttemptKey]:
+        """Of all that wait, those that came first before the others."""
+        return list(self._waiting)
+
+    def waiting(self, key: AttemptKey) -> ReadyAttempt | None:
+        """The attempt, if it is ready and not handed out."""
+        entry = self._waiting.get(key)
+        return entry.ready if entry is not None else None
+
+    def knows(self, key: AttemptKey) -> bool:
+        """Is it waiting here, asked a grant for, or with a worker?"""
+        return key in self._waiting or key in self._awaiting_grant or key in self._assigned
+
+    def worker_of(self, key: AttemptKey) -> Worker | None:
+        """Who runs it."""
+        return self._assigned.get(key)
+
+    def who_runs(self, key: AttemptKey) -> str | None:
+        """The same for people; of a hedged attempt both."""
+        found = [where[key].id for where in (self._assigned, self._hedged) if key in where]
+        return " and ".join(found) or None
+
+    def assign(
+        self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
+    ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[AttemptKey]]:
+        """Hand out as much as there are slots for, up to `count_max`: (worker, attempts) to submit, and grants to be
+        proposed. `now`: cluster time; `at`: the same moment as `Worker.handed` will have it."""
+        batches: dict[str, list[ReadyAttempt]] = {}
+        grants: list[AttemptKey] = []
+        free = []
+        for worker in self.workers.values():
+            worker.left = worker.free
+            if worker.left > 0:
+                free.append(worker)
+        horizon = now - self._aging_s
+        candidates: dict[LaneKey, WorkerCandidates | RegionalCandidates] = {}
+        lanes = self._open_lanes() if free else ()
+        order = LaneOrder(lanes, horizon, self._aging_every) if len(lanes) > 1 else None
+        lane = next(iter(lanes), None)
+        last_turn = self._turn + count_max if count_max is not None else -1
+        while self._turn != last_turn:
+            if order is not None:
+                lane = order.first()
+            if lane is None or (entry := lane.next(horizon, self._aging_every)) is None:
+                break
+            ready = entry.ready
+            assert ready is not None, "what is next still waits"
+            key = entry.key
+            if not is_current(ready):
+                del self._waiting[key]
+                self._remove(entry)
+                continue
+            requirements = (*lane.key[:3], None) if lane.tenant else lane.key
+            found = candidates.get(requirements)
+            if found is None:
+                found = candidates[requirements] = (
+                    WorkerCandidates(free, requirements)
+                    if self.multi_region is None
+                    else RegionalCandidates(self.multi_region, requirements, now, at)
+                )
+            cost_s = ready.program.costs_s[ready.attempt.segment]
+            best = found.best(ready, cost_s)
+            if best is None or (lane.tenant and not self.quotas.admits(entry)):
+                if order is None:
+                    break
+                order.drop(lane)
+                continue
+            if entry.granted_for and order is not None and order.count > 1:
+                best = (
+                    self._granted_worker(entry) or best
+                )  # the best slot may be the only one for another lane
+            if (
+                self._charge_and_remove(entry, horizon, ready.program.occupies_s[key[1]])
+                and order is not None
+            ):
+                order.rerank()
+            del self._waiting[key]
+            best.left -= 1
+            if lane.tenant:
+                self.quotas.claim(key, ready)
+            if ready.attempt.stage == STAGE_QUEUED:
+                grants.append(key)
+                best.reserved[key] = PendingGrant(ready, entry.charged_s)
+                self._awaiting_grant[key] = best
+                continue
+            best.running[key] = ready
+            work_s = 0.0 if ready.program.awaits[ready.attempt.segment] else cost_s
+            best.dispatched[key] = at, work_s
+            best.work_s += work_s
+            self._assigned[key] = best
+            self.dispatched_total += 1
+            lane.queue.dispatched_total += 1
+            if entry.charged_s is not None:
+                self.charged[key] = entry
+            batch = batches.get(best.id)
+            if batch is None:
+                batches[best.id] = [ready]
+            else:
+                batch.append(ready)
+        return [(self.workers[worker_id], batch) for worker_id, batch in batches.items()], grants
+
+    def assign_sized(
+        self, now: float = float("-inf"), count_max: int | None = None, *, at: float = 0.0
+    ) -> tuple[list[tuple[Worker, list[ReadyAttempt]]], list[AttemptKey]]:
+        """The same for attempts with a size: as many as there is room for; if more may go, there is news again."""
+        self.needs_sized_pass = self.quotas.has_freed_quota = False
+        batches: dict[Worker, list[ReadyAttempt]] = {}
+        grants: list[AttemptKey] = []
+        lanes = [lane for lane in self._busy_sized if lane.key[0] not in self.paused_queues]
+        placed = self._allocator.placements(
+            lanes, self.workers.values(), self._rivals(), now, at, self._is_wanted
+        )
+        turn = self._turn
+        for entry, worker, is_in_turn in islice(
+            placed, SIZED_AT_ONCE if count_max is None else min(count_max, SIZED_AT_ONCE)
+        ):
+            key, ready, size = entry.key, entry.ready, entry.lane.size
+            assert ready is not None, "it waits"
+            assert size is not None, "its lane is one with a size"
+            cost_s = ready.program.occupies_s[key[1]] * worker.dominant_share(size)
+            self._charge_and_remove(entry, now - self._aging_s, cost_s, is_in_turn)
+            del self._waiting[key]
+            worker.holding[key] = size, at
+            self.quotas.claim(key, ready)
+            if ready.attempt.stage == Stage.QUEUED:
+                grants.append(key)
+                worker.reserved[key] = PendingGrant(ready, entry.charged_s)
+                self._awaiting_grant[key] = worker
+                continue
+            worker.running[key] = ready
+            worker.dispatched[key] = at, 0.0
+            self._assigned[key] = worker
+            self.dispatched_total += 1
+            self._queues[entry.lane.key[0]].dispatched_total += 1
+            if entry.charged_s is not None:
+                self.charged[key] = entry
+            batches.setdefault(worker, []).append(ready)
+        self.needs_sized_pass = count_max != 0 and (
+            self._allocator.has_released or self._turn == turn + SIZED_AT_ONCE
+        )
+        return list(batches.items()), grants
+
+    @property
+    def has_stale_reservation(self) -> bool:
+        """Is a worker kept for an attempt whose quota has gone to others since? `assign_sized` finds out."""
+        return self._allocator.has_stale_reservation
+
+    @property
+    def has_yielded(self) -> bool:
+        """Has `assign_sized` left a quota to `assign`? What that does not take is for another look."""
+        return self._allocator.has_yielded
+
+    def _rivals(self) -> dict[str, list[LaneEntry]]:
+        """Of tenants with a quota: who is next in each lane without a size for which a slot is free."""
+        rivals: dict[str, list[LaneEntry]] = {}
+        tenants = {lane.tenant for lane in self._busy_sized} if self.quotas.limits else ()
+        lanes = (
+            [lane for lane in self._open_lanes() if lane.tenant and lane.tenant in tenants] if tenants else ()
+        )
+        free = [worker for worker in self.workers.values() if worker.free > 0] if lanes else ()
+        for lane in lanes:
+            if any(worker.accepts(*lane.key[:2]) for worker in free):
+                first = (lane.owed[0],) if lane.owed else (lane.head(), lane.oldest())
+                rivals.setdefault(lane.tenant, []).extend([each for each in first if each is not None])
+        return rivals
+
+    def _is_wanted(self, entry: LaneEntry) -> bool:
+        """One that the state has moved on from is taken out."""
+        if entry.ready is not None and is_current(entry.ready):
+            return True
+        del self._waiting[entry.key]
+        self._remove(entry)
+        return False
+
+    def _granted_worker(self, entry: LaneEntry) -> Worker | None:
+        """The worker that a write was granted for, while it can still take it."""
+        worker = self.workers.get(entry.granted_for)
+        queue, required = entry.lane.key[:2]
+        return worker if worker is not None and worker.left > 0 and worker.accepts(queue, required) else None
+
+    def _open_lanes(self) -> Collection[Lane]:
+        """Those with work for slots whose queue is not paused."""
+        if not self.paused_queues and not self._busy_sized:
+            return self._busy.values()
+        lanes = self._busy.values()
+        return [lane for lane in lanes if lane.size is None and lane.key[0] not in self.paused_queues]
+
+    def _charge_and_remove(
+        self, entry: LaneEntry, horizon: float, cost_s: float, is_in_turn: bool = True
+    ) -> bool:
+        """It is handed out: count it. True: ranks may have become more urgent, as it is the turn of what has aged."""
+        lane = entry.lane
+        queue = lane.queue
+        self._turn += 1
+        if entry.is_owed:  # its turn is counted already
+            self._remove(entry)
+            return False
+        queue.turn = self._turn
+        is_due = False
+        if entry.has_aged_turn:
+            self.aged_total += 1
+        elif queue.since_aged + 1 < self._aging_every:
+            is_due = queue.give_to_other(entry.account, cost_s, self._aging_every)
+        elif entry.since <= horizon:
+            queue.give_to_aged(entry.account, cost_s, self._aging_s, self._aging_every)
+            self.aged_total += entry is not lane.head()
+            is_in_turn = False
+        if not entry.front:
+            entry.account.charge(cost_s, is_in_turn=is_in_turn)
+            if entry.inner is not None:
+                entry.inner.charge(cost_s, is_in_turn=is_in_turn)
+            if entry.inner is not None or len(entry.account.ledger.accounts) > 1:
+                entry.charged_s = cost_s
+        self._remove(entry)
+        return is_due
+
+    # ---- figures ---------------------------------------------------------------------------------------------
+
+    def backlog(self) -> dict[str, int]:
+        """Waiting attempts per queue."""
+        counts: dict[str, int] = {}
+        for (name, *_), lane in self._busy.items():
+            counts[name] = counts.get(name, 0) + lane.count
+        return counts
+
+    def dispatched_by_queue(self) -> dict[str, int]:
+        """Attempts handed out per queue, since it was first heard of; one that was long without work begins anew."""
+        return {name: queue.dispatched_total for name, queue in self._queues.items()}
+
+    def capacity_for(self, queues: Iterable[str]) -> int:
+        """How many attempts those workers are given at once that take one of these queues. A window that a pause has
+        cut counts with its aim: it grows again only when enough is there to fill it."""
+        return sum(
+            max(worker.prefetch_limit, min(worker.capacity, int(worker.window.aim)) if worker.window else 0)
+            for worker in self.workers.values()
+            if worker.queues is None or not worker.queues.isdisjoint(queues)
+        )
+
+    def oldest(self) -> dict[str, float]:
+        """Cluster time since which the attempt of each queue waits that has waited longest."""
+        found: dict[str, float] = {}
+        for (name, *_), lane in self._busy.items():
+            entry = lane.oldest()
+            if entry is not None:
+                found[name] = min(found.get(name, entry.since), entry.since)
+        return found
+
+    def waiting_reasons(self) -> list[WaitingReason]:
+        """Who could take what waits, lane by lane."""
+        return self._inspector.waiting_reasons()
+
+    def queue_position(self, key: AttemptKey) -> AttemptQueuePosition | None:
+        """Where an attempt stands that waits for a worker; None if it does not. Linear in what waits of its flow."""
+        entry = self._waiting.get(key)
+        return self._inspector.queue_position(entry) if entry is not None else None
+
+    def why_not_taken(self, key: AttemptKey) -> str:
+        """Why nobody has taken an attempt that waits, for people."""
+        return self._inspector.why_not_taken(self._waiting[key])
+
+    def clear(self) -> None:
+        """Forget what waits and what is asked for; workers and what they run stay."""
+        self._queues.clear()
+        self._lanes.clear()
+        self._busy.clear()
+        self._waiting.clear()
+        self._by_tenant.clear()
+        self._sized = ReadyQueue("")
+        self._busy_sized.clear()
+        self._allocator.reservations.clear()
+        self.quotas.unknown_tenants.clear()
+        self.charged.clear()
+        for key in list(self._awaiting_grant):
+            self._release_grant_reservation(key)
+
+    def all_running(self) -> Iterator[tuple[Worker, AttemptKey, ReadyAttempt]]:
+        """Everything that is out."""
+        for worker in self.workers.values():
+            for key, ready in worker.running.items():
+                yield worker, key, ready

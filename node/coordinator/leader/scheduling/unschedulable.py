@@ -1,0 +1,124 @@
+"""Why an attempt waits although workers take its queue and have its labels, for `why`."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection
+from typing import NamedTuple
+
+from node.coordinator.leader.scheduling.lanes import NON_PREEMPTIBLE_LABEL, LaneEntry
+from node.coordinator.leader.scheduling.resource_allocator import ResourceAllocator, could_take
+from node.coordinator.leader.scheduling.resource_quota import ResourceQuotas
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.language.messages import ResourceSize
+from node.language.policies.resources import CPU, MEMORY, amount_text, amounts_of, fits, size_text
+
+
+class UnschedulableReason(NamedTuple):
+    """As a `Reason` has them."""
+
+    code: str
+    text: str
+    to_change: str
+    detail: dict[str, object]
+
+
+def why_unschedulable(
+    entry: LaneEntry, workers: Collection[Worker], allocator: ResourceAllocator, quotas: ResourceQuotas
+) -> UnschedulableReason | None:
+    """None: it waits for a slot, or no live worker has its queue and labels."""
+    lane = entry.lane
+    queue, required = lane.key[:2]
+    fitting = [worker for worker in workers if worker.slots and worker.accepts(queue, required)]
+    capable = [worker for worker in fitting if lane.size is None or could_take(worker, lane)]
+    if not capable:
+        loose = tuple(each for each in required if each != NON_PREEMPTIBLE_LABEL)
+        preemptible = sorted(
+            worker.id
+            for worker in workers
+            if worker.slots
+            and worker.accepts(queue, loose)
+            and (lane.size is None or (worker.offer is not None and fits(lane.size, worker.offer.size)))
+        )
+        if preemptible:
+            return _only_preemptible(preemptible)
+        return _too_big(lane.size, fitting) if fitting and lane.size is not None else None
+    if not quotas.admits(entry):
+        return _above_quota(entry, quotas)
+    if lane.size is None:
+        return None
+    return _no_capacity(entry, lane.size, capable, allocator)
+
+
+def _only_preemptible(nodes: list[str]) -> UnschedulableReason:
+    return UnschedulableReason(
+        "only_preemptible",
+        "it may write, and every live node that would take it is pre-emptible",
+        'start a node without the label preemptible=true; or give the step "effect": "read" if it changes nothing, '
+        'or "labels": {"preemptible": "true"} if it may be cut off',
+        {"nodes": nodes[:100]},
+    )
+
+
+def _too_big(size: ResourceSize, fitting: list[Worker]) -> UnschedulableReason:
+    offers = [amounts_of(worker.offer.size) for worker in fitting if worker.offer is not None]
+    largest = {name: max([offer.get(name, 0) for offer in offers], default=0) for name in amounts_of(size)}
+    short = {name: amount for name, amount in amounts_of(size).items() if amount > largest[name]}
+    if not offers:
+        text = f"needs {size_text(size)}; no live node that would take it offers resources"
+    elif short:
+        needs = " and ".join(amount_text(name, amount) for name, amount in short.items())
+        has = " and ".join(amount_text(name, largest[name]) for name in short)
+        text = f"needs {needs}; the largest live node has {has}"
+    else:
+        text = f"needs {size_text(size)}; no live node has all of that together"
+    counted = ",".join(f"{name}={amount}" for name, amount in size.counts if name in short)
+    change = (
+        f"start a node {f'with --resources {counted}' if counted else 'that has so much'}, or ask for less"
+    )
+    return UnschedulableReason(
+        "too_big",
+        text,
+        change,
+        {"needs": _in_display_units(amounts_of(size)), "largest": _in_display_units(largest)},
+    )
+
+
+def _above_quota(entry: LaneEntry, quotas: ResourceQuotas) -> UnschedulableReason:
+    assert entry.ready is not None, "it waits"
+    tenant = entry.ready.execution.tenant
+    use, used, limit = quotas.usage_of(entry.ready), quotas.used(tenant), quotas.limits[tenant]
+    is_memory = limit.millicpu == float("inf") or use.memory + used.memory > limit.memory
+    name, index = (MEMORY, 1) if is_memory else (CPU, 0)
+    needs, has, quota = (amount_text(name, int(each[index])) for each in (use, used, limit))
+    text = f"needs {needs}; the quota of {tenant} is {quota}"
+    if use[index] <= limit[index] and used[index]:
+        text += f", of which its steps have {has}"
+    if tenant in quotas.unknown_tenants:
+        text += "; a new leader is finding out what of it is used"
+    elif use.plus(used).is_within(limit):
+        text += "; the rest is kept for a step that has waited longer"
+    change = f"thaiyyal-node access quota {shlex.quote(tenant)} --{name} …"
+    return UnschedulableReason("quota", text, change, {"tenant": tenant, "resource": name})
+
+
+def _no_capacity(
+    entry: LaneEntry, size: ResourceSize, capable: list[Worker], allocator: ResourceAllocator
+) -> UnschedulableReason:
+    reserved = sorted(worker.id for worker, each in allocator.reservations.items() if each.entry is entry)
+    nodes = f"{len(capable)} nodes that have" if len(capable) > 1 else "one node that has"
+    text = f"needs {size_text(size)}; on the {nodes} so much there is no room beside other steps"
+    if not any(worker.capacity for worker in capable):
+        text = f"needs {size_text(size)}; every node that has so much drains, is paused or is not linked"
+    if reserved:
+        text += f"; {', '.join(reserved[:3])} {'fills' if len(reserved) == 1 else 'fill'} up no further until there is"
+    detail: dict[str, object] = {
+        "needs": _in_display_units(amounts_of(size)),
+        "nodes": len(capable),
+        "kept": reserved[:100],
+    }
+    return UnschedulableReason("no_room", text, "more nodes, or ask for less", detail)
+
+
+def _in_display_units(amounts: dict[str, int]) -> dict[str, float]:
+    return {name: amount / 1000 if name == CPU else amount for name, amount in amounts.items()}

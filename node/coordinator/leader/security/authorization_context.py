@@ -1,0 +1,258 @@
+"""What one caller may do, by the rules and grants that were there when it came: decided once, and remembered."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import chain, zip_longest
+from typing import Final, NoReturn
+
+from msgspec.structs import replace
+
+from node.authorization.evaluator import (
+    ANY,
+    CLUSTER,
+    INLINE_WORKFLOW,
+    SOME,
+    TENANT,
+    UNNAMED,
+    AuthorizationDecision,
+    PolicyEvaluator,
+    PolicyResource,
+)
+from node.authorization.messages import format_policy_names
+from node.authorization.permissions import (
+    PERMISSION_REQUIREMENTS,
+    Permission,
+    describe_missing_permission,
+    permits,
+    role_rank,
+)
+from node.authorization.policies import RESOURCE_TYPES
+from node.authorization.signers import HOW_TO_SIGN
+from node.caller import DRY_RUN, Caller
+from node.coordinator.state.auth.rbac import TemporaryGrant
+from node.errors import AgreementNeeded, Forbidden, LoginTooOld, RuleFailed, Unsigned
+
+DECISION_TTL_S: Final = 30.0
+"""So long a decision counts at most, unless rules or grants change."""
+_TRIED_MAX: Final = 400
+"""Workflows, for whether a caller may do something to any: one of each rule, and some of its grants."""
+_TRIED_FOR_DISPLAY_MAX: Final = 50
+"""The same where nothing is decided by it, and for each permission: a try takes up to a millisecond."""
+_CLUSTER_KINDS: Final = frozenset({"Cluster", "Queue"})
+
+
+class AuthorizationContext:
+    """Owner of its verdicts. Any thread may ask it."""
+
+    __slots__ = (
+        "_caller",
+        "_evaluator",
+        "_global_evaluator",
+        "_named",
+        "_on_cached",
+        "_verdicts",
+        "_wall",
+        "grants",
+        "permits",
+        "until",
+    )
+
+    def __init__(
+        self,
+        caller: Caller,
+        evaluators: tuple[PolicyEvaluator | None, PolicyEvaluator | None],
+        grants: Sequence[tuple[str, TemporaryGrant]],
+        *,
+        now: float,
+        wall: float,
+        on_cached: Callable[[int], None],
+    ) -> None:
+        """`judges`: by the rules of its tenant with those of all, and by these alone. `grants`: (id, grant) of those
+        that it has. `grown` hears how many more things are remembered."""
+        self._caller = caller
+        self._evaluator, self._global_evaluator = evaluators
+        self.grants = grants
+        self._wall = wall
+        self._on_cached = on_cached
+        self._verdicts: dict[tuple[str, PolicyResource], AuthorizationDecision] = {}
+        self.permits: set[tuple[str, tuple[str, str]]] = set()
+        """Those of them that are a yes."""
+        self._named: dict[str, dict[PolicyResource, None]] = {}
+        steady_s = (
+            self._evaluator.stable_for_s(caller, wall) if self._evaluator is not None else DECISION_TTL_S
+        )
+        self.until: Final = min([now + min(steady_s, DECISION_TTL_S), *(grant.until for _, grant in grants)])
+        """Cluster time from which it may be wrong."""
+
+    def role(self, thing: PolicyResource) -> str:
+        """The highest that it has for this thing."""
+        granted = (
+            grant.role for _, grant in self.grants if grant_applies_to(grant, thing) and not grant.rules
+        )
+        return max([self._caller.role, *granted], key=role_rank)
+
+    def verdict(self, permission: str, thing: PolicyResource) -> AuthorizationDecision:
+        """May the caller do that in its tenant?"""
+        found = self._verdicts.get((permission, thing))
+        if found is None:
+            found = self._verdicts[permission, thing] = self._decide(Permission(permission), thing)
+            if found.answer == "yes":
+                self.permits.add((permission, thing))
+            self._on_cached(1)
+        return found
+
+    def workflows(self, permission: Permission) -> list[PolicyResource]:
+        """One that stands for all others, and those of which its grants or rules may say something else."""
+        return [ANY, *(thing for thing in self._named_for(permission) if thing.kind == "Workflow")]
+
+    def is_possible(self, permission: Permission) -> bool:
+        """May it do that to something, if others agree or after a fresh login? Where that is long to tell: perhaps."""
+        things = [TENANT, CLUSTER, *self.workflows(permission), PolicyResource("Class", UNNAMED)]
+        things += [thing for thing in self._named_for(permission) if thing.kind == "Class"]
+        things = [thing for thing in things if thing.kind in RESOURCE_TYPES[permission]]
+        found = (self.verdict(permission, thing) for thing in things[:_TRIED_FOR_DISPLAY_MAX])
+        is_found = any(each.answer != "no" or each.max_age_s is not None for each in found)
+        return is_found or len(things) > _TRIED_FOR_DISPLAY_MAX
+
+    def _named_for(self, permission: Permission) -> dict[PolicyResource, None]:
+        """The first of each rule and grant, then the second, and so on."""
+        if permission not in self._named:
+            ruled = (
+                self._evaluator.named_resources_for(self._caller, permission)
+                if self._evaluator is not None
+                else []
+            )
+            granted = [
+                tuple(PolicyResource("Workflow", name) for name in grant.workflows)
+                for _, grant in self.grants
+            ]
+            named = dict.fromkeys(filter(None, chain.from_iterable(zip_longest(*ruled, *granted))))
+            self._named[permission] = named
+            self._on_cached(len(named))
+        return self._named[permission]
+
+    def _decide(self, permission: Permission, thing: PolicyResource) -> AuthorizationDecision:
+        if thing == SOME:
+            return self._decide_for_any(permission)
+        is_one_of_many = thing.name not in ("", UNNAMED) and thing != INLINE_WORKFLOW  # nobody signs that one
+        if is_one_of_many and thing not in self._named_for(permission):
+            return self.verdict(permission, PolicyResource(thing.kind, UNNAMED))
+        if thing.kind in _CLUSTER_KINDS:  # no tenant's rules permit anything there
+            found = self._evaluate(self._global_evaluator, permission, thing)
+            if found.answer == "no" or self._evaluator is self._global_evaluator:
+                return found
+        return self._evaluate(self._evaluator, permission, thing)
+
+    def _decide_for_any(self, permission: Permission) -> AuthorizationDecision:
+        """What a rule says of the tenant counts; else the best for one of its workflows."""
+        best = self.verdict(permission, TENANT)
+        if best.answer == "yes" or "Workflow" not in RESOURCE_TYPES[permission]:
+            return best
+        for thing in self.workflows(permission)[:_TRIED_MAX]:
+            found = self.verdict(permission, thing)
+            if found.answer == "yes" and not is_barred(best):
+                return found
+            if found.max_age_s is not None and best.answer == "no" and best.max_age_s is None:
+                best = replace(best, max_age_s=found.max_age_s)
+        return best
+
+    def _evaluate(
+        self, evaluator: PolicyEvaluator | None, permission: Permission, thing: PolicyResource
+    ) -> AuthorizationDecision:
+        role = self.role(thing)
+        if evaluator is None:
+            return AuthorizationDecision(
+                "yes" if permits(replace(self._caller, role=role), permission) else "no"
+            )
+        agreed = {rule for _, grant in self.grants if grant_applies_to(grant, thing) for rule in grant.rules}
+        agreed.update(self._caller.agreed)
+        found = evaluator.decide(self._caller, role, permission, thing, self._wall, agreed)
+        return (
+            AuthorizationDecision("yes", found.permitted_by)
+            if found.answer == "held" and DRY_RUN in agreed
+            else found
+        )
+
+
+def caller_cache_key(caller: Caller) -> tuple[object, ...]:
+    """What of a caller a decision depends on. The node's own user logs in anew with each call."""
+    return (
+        caller.subject,
+        caller.tenant,
+        caller.role,
+        caller.method,
+        caller.address,
+        caller.everywhere,
+        caller.groups,
+        caller.agreed,
+        caller.signers,
+        caller.intervenes,
+        caller.parent,
+        caller.method == "local" or caller.login_at,
+    )
+
+
+def is_barred(verdict: AuthorizationDecision) -> bool:
+    """By a rule; else nothing permits it, or it is permitted."""
+    return verdict.answer != "yes" and bool(verdict.rules or verdict.problem)
+
+
+def grant_applies_to(grant: TemporaryGrant, thing: PolicyResource) -> bool:
+    """Does it count for this thing?"""
+    if thing.kind in _CLUSTER_KINDS and not grant.everywhere:
+        return False
+    return not grant.workflows or (thing.kind == "Workflow" and thing.name in grant.workflows)
+
+
+def raise_denied(
+    caller: Caller, permission: Permission, thing: PolicyResource, verdict: AuthorizationDecision
+) -> NoReturn:
+    """Raises Forbidden or one of its kinds for a verdict that is no yes, with the rules and what helps."""
+    thing = TENANT if thing == SOME else thing
+    whose = (
+        ""
+        if thing.kind in _CLUSTER_KINDS
+        else f" of tenant {caller.tenant}"
+        if thing.name
+        else f" {caller.tenant}"
+    )
+    who = f"{caller.subject} may not do this ({permission}) to {thing}{whose}"
+    named = format_policy_names(verdict.rules)
+    if verdict.problem:
+        raise RuleFailed(f"{who}: a rule cannot be evaluated, and then nobody may: {verdict.problem}")
+    if verdict.answer == "held":
+        required = " and ".join(map(str, dict.fromkeys(verdict.agreements)))
+        text = f"this ({permission}) to {thing} needs the agreement of {required} ({named})"
+        raise AgreementNeeded(text, rules=verdict.rules, thing=str(thing))
+    if verdict.max_age_s is not None:
+        raise login_too_old_error(caller, verdict)
+    if verdict.signers is not None:
+        raise Unsigned(f"{who}: {named} forbids it{_signatures_text(caller, thing, verdict.signers)}")
+    if verdict.rules:
+        raise Forbidden(f"{who}: {named} forbids it, whatever role one has")
+    limited = f" --workflow {thing.name}" if thing.kind == "Workflow" and thing != ANY else ""
+    command = (
+        f"thaiyyal-node access ask {PERMISSION_REQUIREMENTS[permission].role}{limited} --for 2h --why REASON"
+    )
+    raise Forbidden(
+        f"{describe_missing_permission(caller, permission)}, "
+        f"or a rule that permits it for {thing}; `{command}` asks for it"
+    )
+
+
+def _signatures_text(caller: Caller, thing: PolicyResource, named: Sequence[str]) -> str:
+    required = f" without a signature (it names {', '.join(named)})" if named else " without a signature"
+    if caller.signers:
+        return f"{required}, and only {' and '.join(caller.signers)} signed this: {HOW_TO_SIGN}"
+    if thing == INLINE_WORKFLOW:
+        return f"{required}, and a workflow that is sent along or tried has none: {HOW_TO_SIGN}, and start it by its id"
+    return f"{required}: {HOW_TO_SIGN}"
+
+
+def login_too_old_error(caller: Caller, verdict: AuthorizationDecision) -> LoginTooOld:
+    """Of a verdict that a fresh login would turn."""
+    assert verdict.max_age_s is not None, "whoever asks has looked"
+    by = f" ({format_policy_names(verdict.rules)})" if verdict.rules else ""
+    text = f"this takes a login of the last {verdict.max_age_s} s{by}, and that of {caller.subject} is older"
+    return LoginTooOld(text, max_age_s=verdict.max_age_s)

@@ -1,0 +1,43 @@
+"""Taking what the state has forgotten off this node's disk: out of the stores, the snapshots and the log."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.leader.proposer import to_client_error
+from node.coordinator.state.store.scrubber import scrub_stores
+from node.errors import Unavailable
+from raft.errors import RaftError
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+log = logging.getLogger(__name__)
+
+_WAIT_S: Final = 30.0
+
+
+async def scrub(coordinator: Coordinator, *, wait_s: float = _WAIT_S) -> None:
+    """When it returns, nothing that was deleted or replaced in the state, as it is applied here at the call, is in the
+    stores, the snapshots or the log. On any replica, while `serve()` runs. It may be cancelled, and repeated.
+
+    Raises ThaiyyalError when it cannot be done now: the disk is too full, or a reader, a flush or a leader was waited
+    for longer than `wait_s`.
+    """
+    replica = coordinator.replica
+    async with coordinator._scrubbing:
+        journal = coordinator._log
+        if journal is None or coordinator._closing:
+            raise Unavailable("the engine is starting or stopping")
+        index = replica.applied_index
+        await replica.wait_durable(wait_s)
+        for extra_scrub in coordinator.scrub_callbacks:
+            await extra_scrub()
+        await scrub_stores(coordinator.stores, wait_s=wait_s)
+        try:
+            await journal.scrub(lambda: replica.wait_durable(wait_s), wait_s=wait_s)
+        except RaftError as error:
+            raise to_client_error(error) from error
+        replica.forget_read_ahead()
+    log.info("what was deleted is off the disk", extra={"event": "coordinator.scrubbed", "log_index": index})

@@ -1,0 +1,165 @@
+"""Who gets the keys of marked values. The record of it is in the log before they go out."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.authorization.evaluator import TENANT, PolicyResource
+from node.authorization.permissions import Permission, permits
+from node.caller import LINK, RECOVERY, Caller, current_caller
+from node.coordinator.run.commands.reads import READ_LOG_PREFIX, ClassifiedDataRead, RecordRead
+from node.coordinator.state.privacy.key_rows import execution_of
+from node.coordinator.state.store.history import NUMBER_MAX
+from node.errors import Overloaded, StorageFull, Unavailable
+from node.language.messages import BUILT_IN_CLASSES
+from node.values.classified_format import ROW_BYTES, DataClasses, KeyScope, merge_classes
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = [
+    "NO_KEY",
+    "ClassifiedDataRead",
+    "ReleasedKeys",
+    "first_forbidden_class",
+    "readable_classes",
+    "recorded_reads_of",
+    "release_keys",
+]
+
+NO_KEY: Final = "no key"
+_decode_read: Final = msgspec.msgpack.Decoder(ClassifiedDataRead).decode
+
+
+class ReleasedKeys(Struct, frozen=True, array_like=True):
+    """`whys`: for each lock what its mask says beside the classes; None: it opens by `parts`."""
+
+    whys: list[str | None]
+    parts: dict[Plain, dict[str, Plain]]
+
+    def __repr__(self) -> str:
+        return f"Unlocked({self.whys})"
+
+
+async def release_keys(
+    coordinator: Coordinator, tenant: str, locks: Sequence[KeyScope], recorded: Collection[KeyScope]
+) -> ReleasedKeys:
+    """For the caller; the node itself opens all that has keys. `recorded`: those that need no record. Raises
+    Unavailable where that cannot be written."""
+    caller, rows = current_caller(), coordinator.state.key_rows
+    if caller is not None and caller.tenant != tenant:
+        caller = replace(caller, tenant=tenant, role=caller.role if caller.everywhere else "")
+    released = ReleasedKeys([], {})
+    seen: dict[str, DataClasses] = {}
+    for lock in locks:
+        parts = {name: rows.part(lock.row, name) for name in lock.classes}
+        why = _why_withheld(coordinator, caller, tenant, lock, has_keys=all(parts.values()))
+        released.whys.append(why)
+        if why is None:
+            released.parts.setdefault(lock.row, {}).update(parts)
+            if caller is not None and lock not in recorded:
+                owner = _owner(coordinator, lock.row)
+                seen[owner] = merge_classes(seen.get(owner, ()), lock.classes)
+    if caller is not None and seen:
+        try:
+            await coordinator.propose(RecordRead(seen, caller.reason), size=64 * len(seen), caller=caller)
+        except (Overloaded, StorageFull) as error:
+            raise Unavailable(f"it cannot be recorded that you see marked data: {error.message}") from None
+    return released
+
+
+def _why_withheld(
+    coordinator: Coordinator, caller: Caller | None, tenant: str, lock: KeyScope, *, has_keys: bool
+) -> str | None:
+    state = coordinator.state
+    row = state.key_rows.get(lock.row)
+    if row is None or row.tenant != tenant:
+        return NO_KEY
+    if not has_keys:
+        erased = (state.key_rows.owner(lock.row) or row).erased | row.erased
+        at = min([erased[name] for name in lock.classes if name in erased] or erased.values(), default=0)
+        return f"erased {datetime.fromtimestamp(at, UTC):%Y-%m-%d}" if at else NO_KEY
+    if caller is None:
+        return None
+    if row.is_barred and not _may(coordinator, caller, Permission.DATA_HELD, TENANT):
+        return "held"
+    if caller.wants_masks or caller.carries:  # the answer to a call that others have agreed to is kept
+        return ""
+    if (
+        caller.method == LINK and caller is current_caller()
+    ):  # the workflow has sent it to whom it wants to show this
+        return None
+    if not all(
+        _may(coordinator, caller, Permission.DATA_READ, PolicyResource("Class", name))
+        for name in lock.classes
+    ):
+        return ""
+    classes = [state.classes.get((tenant, name)) for name in lock.classes]
+    return (
+        "reason needed" if not caller.reason and any(each and each.needs_reason for each in classes) else None
+    )
+
+
+def first_forbidden_class(coordinator: Coordinator, rows: Collection[bytes]) -> str:
+    """A class of these rows that the caller may not see; "": there is none."""
+    caller = current_caller()
+    names = merge_classes(
+        *[row.classes for id in rows if (row := coordinator.state.key_rows.get(id)) is not None]
+    )
+    for name in names:
+        if caller is not None and not _may(
+            coordinator, caller, Permission.DATA_READ, PolicyResource("Class", name)
+        ):
+            return name
+    return ""
+
+
+def readable_classes(coordinator: Coordinator, tenant: str) -> DataClasses:
+    """Those of a tenant that the caller may see now."""
+    caller, classes = current_caller(), coordinator.state.classes
+    names = sorted({*BUILT_IN_CLASSES, *[name for owner, name in classes if owner == tenant]})
+    if caller is None:
+        return tuple(names)
+    unexplained = {
+        name
+        for name in names
+        if not caller.reason and (each := classes.get((tenant, name))) and each.needs_reason
+    }
+    return tuple(
+        [
+            name
+            for name in names
+            if name not in unexplained
+            and _may(coordinator, caller, Permission.DATA_READ, PolicyResource("Class", name))
+        ]
+    )
+
+
+def _may(coordinator: Coordinator, caller: Caller, permission: Permission, thing: PolicyResource) -> bool:
+    if (
+        not caller.role
+        or caller.method == RECOVERY
+        or not coordinator.authorizer.has_rules_or_grants(caller.tenant)
+    ):
+        return permits(caller, permission)
+    return coordinator.authorizer.verdict(replace(caller, agreed=()), permission, thing).answer == "yes"
+
+
+def _owner(coordinator: Coordinator, id: bytes) -> str:
+    row = coordinator.state.key_rows.owner(id)
+    return (execution_of(id, row) if row is not None else "") or id[:ROW_BYTES].hex()
+
+
+async def recorded_reads_of(coordinator: Coordinator, row: bytes, limit: int) -> list[ClassifiedDataRead]:
+    """Of the execution or kept value that a row is of, newest first."""
+    lines = await coordinator.stores.recorded(
+        READ_LOG_PREFIX + _owner(coordinator, row), below=NUMBER_MAX, limit=limit
+    )
+    return [_decode_read(line.row) for line in lines]

@@ -1,0 +1,141 @@
+"""What the leader counts about tasks for the metrics (node/telemetry/metrics.py): plain ints, added to as it goes.
+
+Volatile, and never reset: a node that led before and leads again goes on counting. Label values are bounded here.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from node.coordinator.leader.scheduling.queue_position import WaitingReason
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.flow_control.breakers import CLOSED
+from node.coordinator.state.state import Attempt
+from node.language.messages import StepError
+from node.telemetry.histograms import TASK_BUCKETS, Histogram
+from node.telemetry.metrics import DEAD_LETTER_CHANGES, OTHER, OUTCOMES, SERIES_MAX
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+PAIRS_MAX: Final = 100
+"""Of queue and step type with histograms of their own; the rest shares one. Each is some 25 lines of /metrics."""
+_Pair = tuple[str, str]
+
+EXECUTION_BUCKETS_S: Final = (0.01, 0.1, 1.0, 10.0, 60.0, 600.0, 3600.0, 86_400.0)
+"""Seconds: from one quick task to a day of waiting."""
+
+
+class TaskSeries:
+    """What is counted of one queue and step type."""
+
+    __slots__ = ("outcomes", "retries", "runs", "step_type", "waits")
+
+    def __init__(self, step_type: str) -> None:
+        self.step_type = step_type
+        self.waits = Histogram(TASK_BUCKETS)
+        self.runs = Histogram(TASK_BUCKETS)
+        self.outcomes = dict.fromkeys(OUTCOMES, 0)
+        self.retries = 0
+
+
+class TaskMetrics:
+    """Owned by the leader's shell. A program remembers the series of its segments: no task is looked up by name."""
+
+    def __init__(self) -> None:
+        self.dispatches = Histogram(TASK_BUCKETS)
+        self.executions = Histogram(EXECUTION_BUCKETS_S)
+        self.statuses: Counter[str] = (
+            Counter()
+        )  # of live executions, at the last round of looks at all of them
+        self._seen: Counter[str] = Counter()  # in the round under way
+        self._series: dict[_Pair, TaskSeries] = {}
+
+    def _find(self, program: Program, segment: int) -> TaskSeries:
+        pair = (program.queues[segment], program.last_types[segment])
+        if pair not in self._series and len(self._series) >= PAIRS_MAX:
+            pair = (OTHER, OTHER)
+        series = program.series[segment] = self._series.setdefault(pair, TaskSeries(pair[1]))
+        return series
+
+    def record_dispatch(self, program: Program, attempt: Attempt, waited_s: float) -> None:
+        """A task goes to a worker."""
+        series: TaskSeries = program.series[attempt.segment] or self._find(program, attempt.segment)
+        series.waits.observe(waited_s if waited_s > 0 else 0.0)
+        if attempt.failures or attempt.losses or attempt.lost:
+            series.retries += 1
+
+    def record_result(
+        self, program: Program, segment: int, error: StepError | None, ran_s: float | None
+    ) -> None:
+        """A worker has reported an attempt that was with it."""
+        series: TaskSeries = program.series[segment] or self._find(program, segment)
+        if ran_s is not None:
+            series.runs.observe(ran_s)
+        outcome = "completed"
+        if error is not None:
+            outcome = error.code if error.code in ("timeout", "cancelled") else "failed"
+        series.outcomes[outcome] += 1
+
+    def record_loss(self, program: Program, segment: int) -> None:
+        """An attempt that began has no result, and will have none."""
+        series: TaskSeries = program.series[segment] or self._find(program, segment)
+        series.outcomes["lost"] += 1
+
+    def record_status(self, status: str) -> None:
+        """A live execution has this status."""
+        self._seen[status] += 1
+
+    def end_round(self) -> None:
+        """All live executions were looked at."""
+        self.statuses, self._seen = self._seen, Counter()
+
+    def snapshot(self) -> Mapping[str, Any]:
+        """By the names that the table of metrics has."""
+        attempts: Counter[_Pair] = Counter()
+        retries: Counter[str] = Counter()
+        for series in self._series.values():
+            retries[series.step_type] += series.retries
+            for outcome, count in series.outcomes.items():
+                attempts[series.step_type, outcome] += count
+        return {
+            "waits": {pair: series.waits for pair, series in self._series.items()},
+            "runs": {pair: series.runs for pair, series in self._series.items()},
+            "dispatches": self.dispatches,
+            "executions": self.executions,
+            "attempts": attempts,
+            "retries": retries,
+        }
+
+
+def coordinator_metrics(leader: Leader) -> dict[str, Any]:
+    """Of the replicated state and of the leader's office, beside what the coordinator's `stats` have."""
+    state, scheduler = leader.state, leader.scheduler
+    breakers = Counter("forced" if row.state == CLOSED else row.state for row in state.breakers.rows.values())
+    dead_letters = state.deadletters.stats()
+    return {
+        "tasks": leader.dispatcher.metrics.snapshot(),
+        "queue_ages_s": queue_ages(scheduler.waiting_reasons(), leader.cluster_time),
+        "executions_by_status": leader.dispatcher.metrics.statuses,
+        "workers_count": len(scheduler.workers),
+        "queues_paused": len(state.paused_queues),
+        "breakers": breakers,
+        "breaker_tasks": sum(map(len, state.breakers.parked.values())),
+        "dead_letters": {
+            **dead_letters,
+            "changes": {name: dead_letters[f"{name}_total"] for name in DEAD_LETTER_CHANGES},
+        },
+    }
+
+
+def queue_ages(reasons: Iterable[WaitingReason], now: float) -> dict[str, float]:
+    """Queue -> seconds that its oldest task has waited; of the oldest `SERIES_MAX` queues."""
+    ages: dict[str, float] = {}
+    for reason in reasons:
+        age = max(now - reason.waiting_since, 0.0) if reason.waiting_since else 0.0
+        ages[reason.queue] = max(age, ages.get(reason.queue, 0.0))
+    if len(ages) > SERIES_MAX:
+        ages = dict(sorted(ages.items(), key=lambda item: (-item[1], item[0]))[:SERIES_MAX])
+    return ages

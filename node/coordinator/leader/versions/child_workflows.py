@@ -1,0 +1,55 @@
+"""Which workflows the steps of a definition start. Pure."""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from node.coordinator.definition_cache import CompiledDefinition
+from node.language.v2.child_workflows import static_workflow_id
+
+_SUB_WORKFLOW: Final = "sub_workflow"
+
+
+class ChildWorkflow(NamedTuple):
+    """What a `sub_workflow` step starts. `name` None: it is computed, and `begins` so."""
+
+    step: str
+    name: str | None
+    prefix: str = ""
+
+    def may_be(self, name: str) -> bool:
+        """Could a computed name be this one?"""
+        return name.startswith(self.prefix)
+
+
+class _Node(msgspec.Struct):
+    id: str
+    data: dict[str, Any] | None = None
+
+
+class _Payload(msgspec.Struct):
+    nodes: list[_Node] = []
+
+
+def child_workflows_of(compiled: CompiledDefinition) -> list[ChildWorkflow]:
+    """A step of which it cannot be told may start any."""
+    plan = compiled.control
+    if _SUB_WORKFLOW not in plan.step_types:
+        return []
+    try:
+        data = {
+            node.id: node.data or {} for node in msgspec.json.decode(compiled.payload, type=_Payload).nodes
+        }
+    except msgspec.MsgspecError:
+        data = {}
+    steps = (id for id, type in zip(plan.step_ids, plan.step_types, strict=True) if type == _SUB_WORKFLOW)
+    return [_child(id, data.get(id, {}).get("workflow_id")) for id in steps]
+
+
+def _child(step: str, name: object) -> ChildWorkflow:
+    if not isinstance(name, str):
+        return ChildWorkflow(step, None)
+    id = static_workflow_id(name)  # a rule about a workflow holds for all its versions and labels
+    return ChildWorkflow(step, None, name.partition("{{")[0]) if id is None else ChildWorkflow(step, id)

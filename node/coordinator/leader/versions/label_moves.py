@@ -1,0 +1,152 @@
+"""A call that moves a label, on the side of the leader. Rights are judged here: a rule may ask for signers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.caller import DRY_RUN, acting_as, current_caller
+from node.coordinator.engine import BrokenCaller, Compatibility
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.leader.versions.callers import (
+    assess_compatibility,
+    callers_of,
+    check_no_broken_callers,
+    visible_compatibility,
+)
+from node.coordinator.leader.versions.node_requirements import check_nodes_available
+from node.coordinator.leader.versions.registry import displayed_version, find_registered
+from node.coordinator.leader.versions.release_baseline import read_baseline
+from node.coordinator.run.commands.releases import BeginRelease, LabelCommand
+from node.coordinator.run.lifecycle.classification import classification_of
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import SHARE_SCALE, OutcomeTally
+from node.coordinator.state.resources.workflows import MoveAuthor, StoredWorkflow, resolve
+from node.coordinator.state.tables import encode
+from node.errors import Conflict
+from node.language.versions.calls import declared_inputs
+from node.language.versions.fingerprint import parse_definition_json
+from node.tenants import key_of, own_tenant
+from node.values.policy_keys import split_input_path
+from thaiyyal.api.workflows.names import VersionPin
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class LabelMoveRequest(Struct, frozen=True, array_like=True):
+    """What every move of a label says. `seen_at` None: wherever it is when the leader is asked."""
+
+    workflow_id: str
+    label: str
+    seen_at: int | None
+    reason: str
+
+
+class LabelMove:
+    """One call that moves a label. Whoever may not is refused at once; others are asked to agree last, when nothing
+    else stands in its way."""
+
+    def __init__(self, leader: Coordinator, request: LabelMoveRequest, key: str, *, to: int | str) -> None:
+        """`to`: the version that gets more starts by it; 0: none."""
+        self._leader, self._request, self._id = leader, request, request.workflow_id
+        row, caller = key_of(own_tenant(), self._id), current_caller()
+        found = resolve(leader.state.workflows.get(row), self._id, to, SHARE_SCALE)
+        self._caller = (
+            caller if isinstance(found, str) else caller and replace(caller, signers=found.version.signers)
+        )
+        with acting_as(self._caller and replace(self._caller, agreed=(DRY_RUN,))):
+            leader.authorizer.check_workflow(self._id)
+        self.workflow = find_registered(leader.state, own_tenant(), self._id)
+        self.to = displayed_version(self.workflow, self._id, to).version if to else 0
+        seen_at = (
+            self.workflow.displayed_version(request.label) if request.seen_at is None else request.seen_at
+        )
+        self.head = row, request.label, seen_at, MoveAuthor(leader.caller_names("")[0], request.reason, key)
+
+    def should_propose(self, command: LabelCommand) -> bool:
+        """False: it is a repetition. Raises what `apply` would refuse it with."""
+        if self.workflow.has_applied_call(command.mover.key):
+            return False
+        try:
+            command.check(self.workflow)
+        except Refusal as refused:
+            raise refusal_error(CommandRefused(refused.code, refused.message)) from None
+        return True
+
+    async def compatibility(self, command: LabelCommand, *, force: bool) -> Compatibility:
+        """Without `force` it raises RequestInvalid where callers break."""
+        leader, id, label = self._leader, self._id, self._request.label
+        if not command.seen_at:
+            return Compatibility()
+        if self.to:
+            before, after = version_payload(leader, id, command.seen_at), version_payload(leader, id, self.to)
+            found = await assess_compatibility(leader, own_tenant(), id, label, before=before, after=after)
+        else:
+            callers = await callers_of(leader, own_tenant(), id, label)
+            found = visible_compatibility(
+                leader,
+                [BrokenCaller(who, own, call.step, f"starts {id}@{label}") for who, own, call in callers],
+            )
+        if not force:
+            check_no_broken_callers(found)
+        return found
+
+    async def prepare_release(
+        self, command: BeginRelease, *, force: bool
+    ) -> tuple[OutcomeTally, Compatibility]:
+        """What a release has to pass, and then the `earlier` of its command. Raises Conflict, RequestInvalid."""
+        leader, old = self._leader, self.workflow.find_version(command.seen_at)
+        check_nodes_available(leader.state, f"{command.id}@{self.to}", self.workflow[self.to].plan)
+        if not force and len(command.terms.shares) > 1:
+            _check_subjects(leader, command, self.workflow)
+            await _check_key(leader, command)
+        found = await self.compatibility(command, force=force)
+        return OutcomeTally() if old is None else await read_baseline(leader, command.workflow, old), found
+
+    async def propose(self, command: LabelCommand) -> None:
+        """Raises AgreementNeeded, and what a proposal does."""
+        with acting_as(self._caller):
+            self._leader.authorizer.check_workflow(self._id)
+        self.workflow = await self._leader.propose(command, size=len(encode(command)))
+
+
+def _check_subjects(leader: Coordinator, command: BeginRelease, workflow: StoredWorkflow) -> None:
+    """Inputs are sealed by the marks of both versions, so a new subject is asked of every start. Raises Conflict."""
+    old, new = [
+        classification_of(
+            leader.state, own_tenant(), command.id, leader.state.definitions[workflow[number].plan].plan
+        )
+        for number in (command.seen_at, command.version)
+    ]
+    if new is not None and not set(new.subjects) <= set(old.subjects if old is not None else ()):
+        raise Conflict(
+            f"{command.id}@{command.version} has a new `subject`, which all starts have to name during a release, "
+            "whatever their version: go on with --force (`force`) if they do"
+        )
+
+
+async def _check_key(leader: Coordinator, command: BeginRelease) -> None:
+    """A mistyped key would give the new version no start. Raises Conflict."""
+    if not command.terms.by_key:
+        return
+    payloads = [version_payload(leader, command.id, number) for number in (command.seen_at, command.version)]
+    declared = await leader._definitions.offload(
+        sum(map(len, payloads)),
+        lambda: {name for each in payloads for name in declared_inputs(parse_definition_json(each))},
+    )
+    name = split_input_path(command.terms.by_key)[0]
+    if declared and name not in declared:
+        raise Conflict(
+            f"{command.id} declares no input {name!r} to draw by, but {', '.join(sorted(declared))[:500]}: go on with "
+            "--force (`force`) if its starts have it all the same"
+        )
+
+
+def version_payload(leader: Coordinator, workflow_id: str, pin: VersionPin) -> bytes:
+    """Of the caller's tenant. Raises NotFound."""
+    version = displayed_version(find_registered(leader.state, own_tenant(), workflow_id), workflow_id, pin)
+    return leader.state.definitions[version.plan].payload

@@ -1,0 +1,442 @@
+"""Registered workflows and their versions, on the side of the leader."""
+
+from __future__ import annotations
+
+import dataclasses
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from node.authorization.evaluator import INLINE_WORKFLOW
+from node.authorization.permissions import Permission
+from node.caller import Caller, acting_as, current_caller
+from node.coordinator.compiler import HAS_ANALYTICS_STEP
+from node.coordinator.definition_cache import CompiledDefinition, FeatureRequirement
+from node.coordinator.engine import Compatibility, RegistrationOptions, VersionStatus, WorkflowView
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.leader.security.classification import check_classification, classification_of
+from node.coordinator.leader.versions.callers import (
+    assess_compatibility,
+    check_no_broken_callers,
+    versions_in_use,
+)
+from node.coordinator.leader.versions.remote_python_steps import fit_to_target_nodes
+from node.coordinator.oversized_steps import find_oversized_steps, member_resources_of, warnings_max
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.workflows import RegistrationDetails
+from node.coordinator.run.lifecycle.classification import predates_classification
+from node.coordinator.shared_keys import shared_key_warnings
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.resources.releases import SHARE_SCALE
+from node.coordinator.state.resources.workflows import (
+    LABELS_LEVEL,
+    MoveAuthor,
+    StoredVersion,
+    StoredWorkflow,
+    resolve,
+    versions_max,
+)
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.language.classification.declarations import workflow_classes_max
+from node.language.messages import WorkflowClassification
+from node.language.packages.pins import declared_pins_in, missing_package_message
+from node.language.v2 import facts
+from node.language.v2.lint.type_checks import strings_used_as_numbers
+from node.language.versions.fingerprint import definition_fingerprint
+from node.tenants import key_of, name_of, own_tenant
+from node.values.classified_inputs import classes_in
+from node.values.input_binding import bind_opaque_inputs
+from thaiyyal.api.workflows.names import LIVE, VersionPin
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_PACKAGES_MAX = 200  # a cluster has no more packages
+
+
+async def register_workflow(
+    coordinator: Coordinator,
+    *,
+    workflow_id: str,
+    payload: bytes,
+    name: str = "",
+    description: str = "",
+    if_version: int | None = None,
+    if_hash: str | None = None,
+    signers: tuple[str, ...] = (),
+    options: RegistrationOptions | None = None,
+    key: str = "",
+) -> WorkflowView:
+    """The same meaning gives the same version. `signers`: whose signatures of id and payload the leader has checked;
+    what a caller says of that counts for nothing."""
+    caller = current_caller()
+    with acting_as(caller and replace(caller, signers=signers)):
+        coordinator.authorizer.check_workflow(workflow_id)
+    options = options or RegistrationOptions()
+    if options.hold or options.from_file:
+        coordinator.check_level(LABELS_LEVEL)
+    if signers:
+        coordinator.check_level(7)
+    compiled = await coordinator._definitions.compiled(payload)
+    check_feature_levels(coordinator, compiled)
+    if coordinator.state.level >= 11 and compiled.control.level == 1 and b'"packages"' in compiled.payload:
+        for pin in await coordinator._definitions.offload(len(payload), lambda: _required_packages(compiled)):
+            if pin not in coordinator.state.packages:
+                raise Conflict(missing_package_message(pin))
+    written = _without_stored_facts(coordinator.state, workflow_id, compiled)
+    check_declared_classification(
+        coordinator, own_tenant(), workflow_id if coordinator.state.level < 8 else "", written
+    )
+    if (
+        classification := classification_of(coordinator.state, own_tenant(), "", compiled.control)
+    ) is not None:
+        await check_classification(coordinator, own_tenant(), classification)
+        _check_class_count(coordinator.state, workflow_id, compiled.plan, classification)
+    if caller is not None and caller.asks:
+        coordinator.authorizer.check_sub_workflows(caller, workflow_id, compiled)
+        check_analytics_access(coordinator, caller, compiled)
+    row = key_of(own_tenant(), workflow_id)
+    details = (
+        await _registration_details(coordinator, row, compiled, options, key)
+        if coordinator.state.level >= LABELS_LEVEL
+        else None
+    )
+    command = c.RegisterWorkflow(row, compiled.plan, name, description, if_version, if_hash, signers, details)
+    if why := command.conflict_reason(coordinator.state.workflows.get(row)):
+        raise Conflict(why)
+    found = await _compatibility_with_live(coordinator, command, compiled, options)
+    if coordinator.cluster_level() < 6:  # other replicas would not read the fields
+        command = replace(command, if_version=None, if_hash=None)
+    first = definition_to_put(coordinator, compiled)
+    size = 0 if first is None else len(first.payload) + len(first.control)
+    try:
+        version: StoredVersion = await coordinator.propose(
+            command, size=size + len(encode(command)), first=first
+        )
+    except ThaiyyalError:
+        for pin in compiled.control.packages:
+            if pin not in coordinator.state.packages:  # it was removed meanwhile
+                raise Conflict(missing_package_message(pin)) from None
+        raise
+    workflow = coordinator.state.workflows.get(row) or StoredWorkflow(
+        [version], {}
+    )  # it may be deleted in the same entry
+    view = _view(coordinator.state, workflow_id, workflow, version, payload=True)
+    if len(workflow.versions) > versions_max and details is not None:
+        await _drop_oldest(coordinator, row, workflow, version)
+    stored = coordinator.state.definitions.get(compiled.plan)  # it has the effects that other nodes declare
+    capacities = member_resources_of(coordinator.state.membership.members.values())
+    warnings = [
+        text for _, _, text in find_oversized_steps(stored.plan if stored else compiled.control, capacities)
+    ]
+    if coordinator.state.level >= LEVEL_0_23:  # the advice is to add `scope`, which needs this level
+        warnings += shared_key_warnings(
+            coordinator.state,
+            own_tenant(),
+            workflow_id,
+            compiled.control,
+            lambda id: coordinator.authorizer.may_read(workflow_of(id)),
+        )
+    warnings += await coordinator._definitions.offload(len(payload), lambda: _type_warnings(compiled))
+    return replace(view, compatibility=found, warnings=tuple(warnings))
+
+
+def _type_warnings(compiled: CompiledDefinition) -> list[str]:
+    """Return the warnings about strings that the workflow's expressions use as numbers."""
+    if compiled.control.level < 2 or compiled.full_plan is None:
+        return []
+    found = strings_used_as_numbers(compiled.full_plan())[:warnings_max]
+    return [f"{each.path}: {each.message}" for each in found]
+
+
+def _required_packages(compiled: CompiledDefinition) -> list[str]:
+    """Packages that it names, and that unknown steps are called after. Level 1 would take it, and never run."""
+    assert compiled.full_plan is not None, "the language's compiler gives it"
+    definition = compiled.full_plan().definition
+    unknown = {step.type for step in definition.steps if "." in step.type and not definition.type_of(step)}
+    names = {each.partition(".")[0].replace("_", "-") for each in unknown}
+    pins = declared_pins_in(compiled.payload)[:_PACKAGES_MAX] if names else []
+    return [pin for pin in pins if any(name in pin for name in names)]
+
+
+async def _registration_details(
+    coordinator: Coordinator, row: str, compiled: CompiledDefinition, options: RegistrationOptions, key: str
+) -> RegistrationDetails:
+    state, workflow = coordinator.state, coordinator.state.workflows.get(row)
+    versions = workflow.versions if workflow is not None else []
+    older = {each.plan: state.definitions[each.plan].payload for each in versions if not each.meaning}
+    meaning, meanings = await coordinator._definitions.offload(
+        len(compiled.payload) + sum(map(len, older.values())),
+        lambda: (
+            definition_fingerprint(compiled.payload),
+            {plan: definition_fingerprint(payload) for plan, payload in older.items()},
+        ),
+    )
+    return RegistrationDetails(
+        meaning,
+        meanings,
+        options.hold,
+        options.from_file,
+        MoveAuthor(coordinator.caller_names("")[0], options.reason, key),
+    )
+
+
+async def _compatibility_with_live(
+    coordinator: Coordinator,
+    command: c.RegisterWorkflow,
+    compiled: CompiledDefinition,
+    options: RegistrationOptions,
+) -> Compatibility:
+    """Raises RequestInvalid where `live` would move, callers break, and that is to be checked."""
+    workflow = coordinator.state.workflows.get(command.workflow_id)
+    known = command.matching_version(workflow)
+    if workflow is None or LIVE not in workflow.effective_labels or known is workflow.current:
+        return Compatibility()
+    before = coordinator.state.definitions[workflow.current.plan].payload
+    found = await assess_compatibility(
+        coordinator, *name_of(command.workflow_id), LIVE, before=before, after=compiled.payload
+    )
+    if options.check_callers and not options.hold and not (known is not None and known.is_rolled_back):
+        check_no_broken_callers(found)
+    return found
+
+
+async def _drop_oldest(
+    coordinator: Coordinator, row: str, workflow: StoredWorkflow, registered: StoredVersion
+) -> None:
+    needed = (
+        await versions_in_use(coordinator, *name_of(row))
+        | workflow.required_versions()
+        | {registered.version}
+    )
+    free = [each.version for each in workflow.versions if each.version not in needed]
+    if dropped := free[: max(len(workflow.versions) - versions_max, 0)]:
+        with (
+            acting_as(None),
+            suppress(ThaiyyalError),
+        ):  # it is registered all the same, and the next one tries again
+            await coordinator.propose(c.DropVersions(row, dropped), size=9 * len(dropped))
+
+
+def _view(
+    state: State, workflow_id: str, workflow: StoredWorkflow, version: StoredVersion, *, payload: bool
+) -> WorkflowView:
+    definition, labels, release = (
+        state.definitions[version.plan],
+        workflow.effective_labels,
+        workflow.blocking_release,
+    )
+    return WorkflowView(
+        id=workflow_id,
+        version=version.version,
+        name=version.name,
+        description=version.description,
+        hash=version.plan.hex(),
+        created_at=version.created_at,
+        payload=definition.payload if payload else None,
+        signers=version.signers,
+        steps_total=len(definition.plan.step_ids),
+        standing=VersionStatus(
+            tuple(sorted(name for name, label in labels.items() if label.version == version.version)),
+            version.is_rolled_back,
+            labels[LIVE].version if LIVE in labels else 0,
+            workflow.versions[0].version,
+            workflow.versions[-1].version,
+            release.new if release is not None else 0,
+            workflow.applied,
+        ),
+    )
+
+
+def _check_class_count(state: State, workflow_id: str, plan: bytes, own: WorkflowClassification) -> None:
+    """Of a new version; one that is there may be registered again."""
+    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
+    if workflow is not None and any(each.plan == plan for each in workflow.versions):
+        return
+    count = len(classes_in(own, state.marks.get((own_tenant(), workflow_id))))
+    if count > workflow_classes_max:
+        text = (
+            f"with its kept marks the workflow has {count} classes (limit: {workflow_classes_max}); let some values "
+            f"share one, or change the marks: thaiyyal-node data mark {workflow_id}"
+        )
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=[Problem("", text)])
+
+
+def check_feature_levels(coordinator: Coordinator, compiled: CompiledDefinition) -> None:
+    """Raises Conflict, Unavailable for what a member of an earlier release would not load, or would get wrong."""
+    for need in compiled.needs:
+        _check_feature_level(coordinator, need)
+
+
+def _check_feature_level(coordinator: Coordinator, need: FeatureRequirement) -> None:
+    try:
+        coordinator.check_level(need.level)
+    except (Conflict, Unavailable) as error:
+        raise type(error)(f"{need.what}; {error.message}") from None
+
+
+def check_declared_classification(
+    coordinator: Coordinator, tenant: str, workflow_id: str, compiled: CompiledDefinition
+) -> None:
+    """Raises RequestInvalid for wrong marks; Conflict, Unavailable for a subject that could not count yet. A version of
+    this workflow from before the marks passes."""
+    written, state = compiled.written, coordinator.state
+    if not (written.problems or written.subjects or written.item_subjects):
+        return
+    if state.level >= 8 and not written.problems:
+        return
+    if predates_classification(state, tenant, workflow_id, compiled.plan):
+        return
+    if state.level >= 8:
+        problems = [Problem(each.path, each.message) for each in written.problems]
+        text = f"{problems[0].path}: {problems[0].message}"
+        raise RequestInvalid(text, code="workflow_invalid", status=422, problems=problems)
+    if written.subjects or written.item_subjects:
+        _check_feature_level(coordinator, FeatureRequirement(8, "subject", "it has `subject`"))
+
+
+def _without_stored_facts(state: State, workflow_id: str, compiled: CompiledDefinition) -> CompiledDefinition:
+    """A version that an earlier release has taken, with `facts` that are wrong, may be registered again."""
+    workflow = state.workflows.get(key_of(own_tenant(), workflow_id))
+    if (
+        workflow is None
+        or not compiled.written.problems
+        or all(each.plan != compiled.plan for each in workflow.versions)
+    ):
+        return compiled
+    wrong = tuple(each for each in compiled.written.problems if each.path.partition(".")[0] != facts.KEY)
+    return dataclasses.replace(compiled, written=dataclasses.replace(compiled.written, problems=wrong))
+
+
+def may_read_all(coordinator: Coordinator, caller: Caller) -> bool:
+    """The executions of every workflow of their tenant?"""
+    authorization = coordinator.authorizer.context_for(caller)
+    things = (*authorization.workflows(Permission.READ), INLINE_WORKFLOW)
+    return all(authorization.verdict(Permission.READ, thing).answer == "yes" for thing in things)
+
+
+def check_analytics_access(coordinator: Coordinator, caller: Caller, compiled: CompiledDefinition) -> None:
+    """Whoever writes an `analytics` step may read what it does: the executions of every workflow. Raises Forbidden,
+    which does not name one that is hidden."""
+    need = next((each for each in compiled.needs if each.what == HAS_ANALYTICS_STEP), None)
+    if need is None:
+        return
+    if not may_read_all(coordinator, caller):
+        raise Forbidden(
+            f"{need.path}: an analytics step reads the executions of all workflows, and {caller.subject} may not "
+            f"({Permission.READ}); somebody who may has to register it"
+        )
+
+
+def definition_to_put(
+    coordinator: Coordinator, compiled: CompiledDefinition, *, anyway: bool = False
+) -> c.PutDefinition | None:
+    """None: the state has it, with its marks. It has nothing that older replicas would drop."""
+    state, classification = coordinator.state, compiled.control.marks
+    is_stored = not anyway and coordinator._leader.has_definition(compiled.plan)
+    if is_stored and (
+        classification is None or state.level < 8 or state.definitions[compiled.plan].plan.marks
+    ):
+        return None
+    compiled = fit_to_target_nodes(coordinator, compiled)
+    control = compiled.control_bytes
+    if state.level < 11:
+        segments = tuple(replace(each, repeatable=False) for each in compiled.control.segments)
+        classification = classification if state.level >= 8 else None
+        control = encode(replace(compiled.control, segments=segments, connections=(), marks=classification))
+    return c.PutDefinition(compiled.plan, compiled.payload, control)
+
+
+def get_workflow(
+    coordinator: Coordinator, workflow_id: str, version: VersionPin = None, *, or_lower: bool = False
+) -> WorkflowView:
+    """`version` None: the current one; a label in a release: its old one. `or_lower`: in the place of a number that is
+    gone, the next below. Raises NotFound."""
+    coordinator.authorizer.check_workflow(workflow_id)
+    workflow = find_registered(coordinator.state, own_tenant(), workflow_id)
+    if or_lower and isinstance(version, int):
+        version = max(
+            (each.version for each in workflow.versions if each.version <= version), default=version
+        )
+    return _view(
+        coordinator.state,
+        workflow_id,
+        workflow,
+        displayed_version(workflow, workflow_id, version),
+        payload=True,
+    )
+
+
+def find_registered(state: State, tenant: str, workflow_id: str) -> StoredWorkflow:
+    """Raises NotFound."""
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    if workflow is None:
+        raise NotFound(f"no workflow {workflow_id!r} is registered")
+    return workflow
+
+
+def displayed_version(workflow: StoredWorkflow, workflow_id: str, pin: VersionPin) -> StoredVersion:
+    """What somebody means who looks at this name. Raises NotFound."""
+    return workflow.current if pin is None else _resolve_version(workflow, workflow_id, pin, SHARE_SCALE)
+
+
+def _resolve_version(workflow: StoredWorkflow, workflow_id: str, pin: VersionPin, draw: int) -> StoredVersion:
+    found = resolve(workflow, workflow_id, pin, draw)
+    if isinstance(found, str):
+        raise NotFound(found)
+    return found.version
+
+
+def list_workflows(
+    coordinator: Coordinator, *, limit: int = 100, cursor: str | None = None
+) -> tuple[list[WorkflowView], str | None]:
+    """The current version of each, by id, and where to go on."""
+    state = coordinator.replica.state
+    limit = max(1, min(limit, coordinator.settings.list_limit_max))
+    own = own_tenant()
+    stored = ((key, *name_of(key)) for key in state.workflows)
+    names = sorted(name for _, tenant, name in stored if tenant == own and (cursor is None or name > cursor))
+    sees = coordinator.authorizer.visibility_filter()
+    if sees is not None:
+        names = [name for name in names if sees(name)]
+    page = names[:limit]
+    views = []
+    for name in page:
+        workflow = state.workflows[key_of(own, name)]
+        views.append(_view(state, name, workflow, workflow.current, payload=False))
+    return views, page[-1] if len(names) > limit else None
+
+
+async def delete_workflow(coordinator: Coordinator, workflow_id: str) -> None:
+    """Executions of it go on. Raises NotFound."""
+    coordinator.authorizer.check_workflow(workflow_id)
+    await coordinator.propose(c.DeleteWorkflow(key_of(own_tenant(), workflow_id)))
+
+
+def version_for_start(
+    coordinator: Coordinator, tenant: str, workflow_id: str, version: VersionPin
+) -> StoredVersion:
+    """What a start by this name gets; during a release the old version, while that gets any. Raises NotFound."""
+    return _resolve_version(
+        find_registered(coordinator.state, tenant, workflow_id), workflow_id, version, SHARE_SCALE - 1
+    )
+
+
+async def check_inputs(
+    coordinator: Coordinator, tenant: str, workflow_id: str, number: VersionPin, inputs: bytes | None
+) -> None:
+    """Raises what a start with these inputs would, on either side of a release: NotFound, RequestInvalid."""
+    sides = find_registered(coordinator.state, tenant, workflow_id).versions_for(number)
+    for side in sides or [version_for_start(coordinator, tenant, workflow_id, number)]:
+        compiled = await compiled_version(coordinator, side)
+        if compiled.bind is not None:
+            bind_opaque_inputs(compiled.bind, inputs)
+
+
+async def compiled_version(coordinator: Coordinator, version: StoredVersion) -> CompiledDefinition:
+    """As a start needs it."""
+    payload = coordinator.replica.state.definitions[version.plan].payload
+    return await coordinator._definitions.compiled(payload, version.plan)

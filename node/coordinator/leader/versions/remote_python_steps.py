@@ -1,0 +1,34 @@
+"""What the leader knows of the Python steps of other nodes, for node/coordinator/other_code.py."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.remote_step_types import NodeStepTypes, with_declared_effects
+from node.coordinator.state.tables import encode
+from node.errors import Unavailable
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+def fit_to_target_nodes(coordinator: Coordinator, compiled: CompiledDefinition) -> CompiledDefinition:
+    """As it goes into the log. Raises RequestInvalid; Unavailable while its nodes have not reported to a new leader."""
+    if not compiled.python_steps:
+        return compiled
+    if (known := coordinator.state.definitions.get(compiled.plan)) is not None:
+        return replace(compiled, control=known.plan, control_bytes=encode(known.plan))
+    workers = coordinator.leader.scheduler.workers
+    for member in coordinator.state.membership.members.values():
+        is_expected = member.up and member.slots > 0 and member.id not in workers
+        if is_expected and compiled.node_labels.items() <= member.labels.items():
+            raise Unavailable("a node with the workflow's labels has not reported yet; try again in a moment")
+    nodes = [
+        NodeStepTypes(each.labels, each.capabilities)
+        for each in workers.values()
+        if each.capabilities is not None
+    ]
+    control = with_declared_effects(compiled.control, compiled.python_steps, nodes)
+    return replace(compiled, control=control, control_bytes=encode(control))

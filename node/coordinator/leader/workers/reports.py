@@ -1,0 +1,343 @@
+"""What workers say of the attempts that they had: results, losses, and what certainly did not run."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+
+from node.coordinator.leader.proposer import CommitReceipt
+from node.coordinator.leader.scheduling.lanes import LaneEntry
+from node.coordinator.leader.scheduling.worker_selection import Worker
+from node.coordinator.leader.workers.breakpoints import BreakpointProblems
+from node.coordinator.leader.workers.input_hashes import InputHasher
+from node.coordinator.leader.workers.usage_validation import clamp_usage
+from node.coordinator.replica import Replica
+from node.coordinator.run import commands as c
+from node.coordinator.run.lifecycle.results import duration_s
+from node.coordinator.settings import Settings
+from node.coordinator.state.cost.usage import kind_of
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.feature_levels import ANALYTICS_LEVEL, COST_LEVEL, LEVEL_0_23
+from node.coordinator.state.state import AttemptKey, Stage, scope_at, size_of
+from node.language.messages import AttemptOccupancy, SegmentResult, StepError, Wait
+from node.worker.messages import AttemptLoss, TaskOutcome
+from node.worker.task_errors import was_cancelled
+
+if TYPE_CHECKING:
+    from node.coordinator.leader.leader import Leader
+
+_decode_result: Final = msgspec.msgpack.Decoder(SegmentResult).decode
+
+
+class ReportHandler:
+    """Makes commands of outcomes. Part of the leader, in a file of its own."""
+
+    def __init__(self, leader: Leader, replica: Replica, settings: Settings) -> None:
+        self._leader = leader
+        self._submit = leader.proposer.submit
+        self._replica = replica
+        self._scheduler = leader.scheduler
+        self._placement = leader.placement
+        self._settings = settings
+        self._loop = asyncio.get_running_loop()
+        self.requeues: dict[AttemptKey, int] = {}
+        """How often an attempt has come back that nobody could start."""
+        self.child_error: Callable[[str, Wait], StepError | None] = lambda execution_id, wait: None
+        """Returns the error of a step whose child the access rules deny."""
+        self.problems: Final = BreakpointProblems()
+        self.input_hashes: Final = InputHasher()
+
+    def handle_outcomes(
+        self, worker_id: str, outcomes: Iterable[TaskOutcome], receipt: CommitReceipt | None = None
+    ) -> None:
+        """Attempts that ended at a worker. A repetition does no harm."""
+        worker = self._scheduler.workers.get(worker_id)
+        now = self._loop.time()
+        time = self._leader.cluster_time
+        node = worker_id if self._leader.cluster_level >= ANALYTICS_LEVEL else None
+        charged = self._scheduler.charged
+        for outcome in outcomes:
+            key = (outcome.execution_id, outcome.segment, outcome.path, outcome.attempt)
+            in_flight = len(worker.running) - len(worker.holding) if worker is not None else 0
+            handed = worker.dispatched.get(key) if worker is not None else None
+            entry = charged.get(key) if charged else None
+            lost_us = 0
+            if outcome.lost is not None and outcome.lost.started and worker is not None:
+                lost_us = self.count_lost(worker, key, entry)
+            ready = self._scheduler.release(worker_id, key)
+            details, silent = None, False
+            elsewhere = self._scheduler.is_running(key)  # there it is watched on
+            if not elsewhere:
+                details, silent = self._leader.dispatcher.heartbeats.pop(key)
+            if not self._leader.is_leading:
+                continue
+            if outcome.result is not None:
+                if self.requeues:
+                    self.requeues.pop(key, None)
+                ran_s = self._propose_result(
+                    key,
+                    ready,
+                    outcome.result,
+                    time,
+                    details,
+                    worker=worker,
+                    elapsed_s=None if handed is None else now - handed[0],
+                    entry=entry,
+                    node=node,
+                    is_io=outcome.is_io,
+                    silent=silent,
+                    receipt=receipt,
+                )
+                window = worker.window if worker is not None else None
+                takes_slot = ready is not None and ready.program.resources[key[1]] is None
+                if window is not None and handed is not None and ran_s is not None and takes_slot:
+                    dispatched_at = handed[0]
+                    self._leader.dispatcher.metrics.dispatches.observe(now - dispatched_at - ran_s)
+                    if outcome.is_io:
+                        window.on_io_attempt_ended(dispatched_at, in_flight, now)
+                    else:
+                        window.on_attempt_ended(
+                            now - dispatched_at - ran_s, ran_s, dispatched_at, in_flight, now
+                        )
+            elif outcome.lost is not None:
+                self._leader.breakers.release_probe(key)
+                self.handle_loss(key, ready, outcome.lost, details, receipt, node=node, held_us=lost_us)
+        if len(self._scheduler):
+            self._leader.dispatcher.schedule()
+
+    def count_lost(self, worker: Worker | None, key: AttemptKey, entry: LaneEntry | None = None) -> int:
+        """An attempt that this worker still has is lost. The answer, for its `Lost`: the time since it was handed out,
+        as far as this leader knows it. One that awaits beside others has kept nothing from them. `entry`: by which its
+        flow was charged, if that is to be set right."""
+        ready = worker.running.get(key) if worker is not None else None
+        if worker is None or ready is None or self._leader.cluster_level < COST_LEVEL:
+            return 0
+        size = size_of(ready.program, ready.attempt)
+        if ready.program.awaits[key[1]] and size is None:
+            return 0
+        held_s = self._loop.time() - worker.dispatched.get(key, (worker.since,))[0]
+        if entry is not None and size is not None:
+            self._scheduler.correct_charge(
+                entry, ready.program.record_occupancy(key[1], held_s) * worker.dominant_share(size)
+            )
+        elif entry is not None:
+            self._scheduler.correct_charge(
+                entry, held_s
+            )  # no measure of the step: it may have waited for its slot
+        self._count_if_dropped(ready, worker, int(held_s * 1e6))
+        return int(held_s * 1e6)
+
+    def _count_if_dropped(self, ready: ReadyAttempt, worker: Worker, held_us: int) -> None:
+        """What is said of its end will be fenced. It counts once: no other leader adopts it."""
+        x, attempt = ready.execution, ready.attempt
+        is_dropped = x.status or ready.scope.attempts.get(attempt.segment) is not attempt
+        if is_dropped and held_us and self._leader.is_leading:
+            held = AttemptOccupancy(
+                kind_of(worker.labels), held_us, size_of(ready.program, attempt), is_lost=True
+            )
+            self._submit(c.CountDroppedAttempt(x.tenant, x.workflow_id, held))
+
+    def _propose_result(
+        self,
+        key: AttemptKey,
+        ready: ReadyAttempt | None,
+        encoded: bytes,
+        time: float,
+        details: bytes | None,
+        *,
+        worker: Worker | None,
+        elapsed_s: float | None,
+        entry: LaneEntry | None,
+        node: str | None,
+        is_io: bool,
+        silent: bool,
+        receipt: CommitReceipt | None,
+    ) -> float | None:
+        """Propose the result, which has come at this cluster time. The answer: how long it ran, None where that is not
+        known. `away_s`: since this leader handed it out; `entry`: by which its flow was charged."""
+        self._leader.admission.record_report_size(len(encoded))
+        if len(encoded) > self._settings.value_bytes_max:
+            text = f"result too large: {len(encoded)} bytes (limit: {self._settings.value_bytes_max})"
+            result = self.failure_result(key, "value_too_large", text, retryable=False)
+        else:
+            try:
+                result = _decode_result(encoded)
+            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+                text = f"the worker sent what is no result: {error}"
+                result = self.failure_result(key, "result_invalid", text, retryable=False)
+        if result.problems:
+            for problem in self.problems.commands_for(self._replica.state, key[0], result):
+                self._submit(problem, size=len(problem.problem))
+            result = msgspec.structs.replace(result, problems=())
+        wait = result.wait
+        if wait is not None and wait.kind == "child" and (denied := self.child_error(key[0], wait)):
+            result = msgspec.structs.replace(result, wait=None, error=denied)
+        result, held_us = self._account_usage(result, ready, worker, elapsed_s, time, entry, is_io=is_io)
+        if (
+            result.error is not None
+            and was_cancelled(result.error)
+            and (silent or self._is_result_needed(key))
+        ):
+            # Not the state asked for it: a leader did, this one or the last, for want of a heartbeat or of an owner.
+            if self._scheduler.knows(key):
+                return None  # somebody else has it
+            if not silent and not self._requires_heartbeats(key):
+                reason = "the step was stopped while the coordinator changed"
+                self._submit(
+                    c.Lost(*key, "coordinator_changed", reason, False, details, node, held_us),
+                    receipt=receipt,
+                )
+                return None
+            result = self.failure_result(key, "timeout", "no heartbeat came within heartbeat_s")
+        first: CommitReceipt | None = None
+        hedging = self._leader.hedging
+        if hedging.dispatched_at and ready is not None:
+            if self._scheduler.is_running(key):  # another worker has it too
+                if result.error is not None:
+                    return None
+                receipt = first = hedging.on_first_result(ready, receipt)
+            hedging.on_ended(ready, succeeded=result.error is None)
+        if ready is not None:
+            self._leader.breakers.record_result(key, ready, result, time)
+        size = len(encoded)
+        heartbeat = None
+        if result.error is not None and details is not None:
+            heartbeat = details
+            size += len(details)
+        if result.retry_after_s and self._leader.cluster_level < 2:
+            result = msgspec.structs.replace(result, retry_after_s=0)
+        if result.spawn is not None and result.spawn.digest and self._leader.cluster_level < 2:
+            result = msgspec.structs.replace(result, spawn=msgspec.structs.replace(result.spawn, digest=b""))
+        if result.error is not None and result.error.item and self._leader.cluster_level < 2:
+            result = msgspec.structs.replace(result, error=msgspec.structs.replace(result.error, item=""))
+        if result.error is not None and self._leader.cluster_level < LEVEL_0_23:
+            result = msgspec.structs.replace(
+                result, error=msgspec.structs.replace(result.error, in_doubt=None)
+            )
+        if self._placement.latencies.is_spread and ready is not None and worker is not None:
+            idle_s = time - ready.attempt.since - duration_s(result)
+            result = self._placement.with_region_latency(result, ready, worker, idle_s)
+        self._submit(c.Completed(*key, result, heartbeat, node, held_us), size=size, receipt=receipt)
+        if first is not None:
+            first.settle()
+        ran_s = duration_s(result) if result.timings else None
+        if ready is not None:
+            took_s = ran_s if ran_s is not None or result.usage is None else result.usage.wall_us / 1e6
+            ready.program.record_duration(key[1], took_s if result.error is None else None, is_io=is_io)
+            self._leader.dispatcher.metrics.record_result(ready.program, key[1], result.error, took_s)
+        return ran_s
+
+    def _account_usage(
+        self,
+        result: SegmentResult,
+        ready: ReadyAttempt | None,
+        worker: Worker | None,
+        elapsed_s: float | None,
+        time: float,
+        entry: LaneEntry | None,
+        *,
+        is_io: bool,
+    ) -> tuple[SegmentResult, int]:
+        """(the result as it is believed, the time that it has occupied), by which its flow's account is set right."""
+        usage, has_level = result.usage, self._leader.cluster_level >= COST_LEVEL
+        since_s = (
+            elapsed_s if elapsed_s is not None else time - ready.attempt.since if ready is not None else 0.0
+        )
+        elapsed_us = int(since_s * 1e6) if since_s > 0 else 0
+        held_us, slot_equivalent = 0, 1.0
+        if usage is not None:
+            held_us = min(usage.cpu_us if is_io else usage.wall_us, elapsed_us)
+            clamped = clamp_usage(
+                usage, worker if ready is not None else None, elapsed_us, supports_meters=has_level
+            )
+            if usage.input_hash:
+                keyed = self.input_hashes.hash_of(usage.input_hash, ready, self._leader.cluster_level)
+                clamped = msgspec.structs.replace(clamped, input_hash=keyed)
+            if clamped is not usage:
+                result = msgspec.structs.replace(result, usage=clamped)
+        if ready is None or worker is None:
+            return result, 0
+        program, segment = ready.program, ready.attempt.segment
+        if program.resources[segment] is not None and (size := size_of(program, ready.attempt)) is not None:
+            held_us = elapsed_us if elapsed_s is not None else min(usage.wall_us if usage else 0, elapsed_us)
+            slot_equivalent = worker.dominant_share(size)
+        occupied_s = program.record_occupancy(segment, held_us / 1e6)
+        if entry is not None:
+            self._scheduler.correct_charge(entry, occupied_s * slot_equivalent)
+        if not has_level:
+            return result, 0
+        self._count_if_dropped(ready, worker, held_us)
+        return result, held_us
+
+    def _is_result_needed(self, key: AttemptKey) -> bool:
+        """Does the state wait for the result of this attempt, and mean to use it?"""
+        x = self._replica.state.executions.get(key[0])
+        if x is None or x.ending:
+            return False
+        scope = scope_at(x, self._replica.state.definitions[x.plan].program, key[1], key[2])
+        attempt = scope.attempts.get(key[1]) if scope is not None and scope.failed is None else None
+        return attempt is not None and attempt.number == key[3] and attempt.stage == Stage.ACTIVE
+
+    def _requires_heartbeats(self, key: AttemptKey) -> bool:
+        program = self._replica.state.definitions[self._replica.state.executions[key[0]].plan].program
+        policy = program.policies[key[1]]
+        return policy is not None and policy.heartbeat_s is not None
+
+    def failure_result(
+        self, key: AttemptKey, code: str, text: str, *, retryable: bool = True
+    ) -> SegmentResult:
+        """A result that we make up for a task, blamed on its effectful step."""
+        x = self._replica.state.executions.get(key[0])
+        node: str | None = None
+        if x is not None:
+            program = self._replica.state.definitions[x.plan].program
+            if 0 <= key[1] < len(program.segments):
+                node = program.last_steps[key[1]]
+        return SegmentResult({}, (), None, {}, StepError(code, text, node, retryable))
+
+    def handle_loss(
+        self,
+        key: AttemptKey,
+        ready: ReadyAttempt | None,
+        lost: AttemptLoss,
+        details: bytes | None = None,
+        receipt: CommitReceipt | None = None,
+        *,
+        node: str | None = None,
+        held_us: int = 0,
+    ) -> None:
+        """It has no result: in doubt if it was started, else somebody else gets it."""
+        if ready is not None:
+            if self._scheduler.is_running(key):
+                return  # another worker has it too (hedges.py)
+            self._leader.hedging.on_ended(ready, succeeded=False)
+        if lost.started:
+            if ready is not None:
+                self._leader.dispatcher.metrics.record_loss(ready.program, key[1])
+            self._submit(
+                c.Lost(*key, lost.code, lost.reason, lost.at_fault, details, node, held_us), receipt=receipt
+            )
+        elif ready is None:
+            return  # a repetition, or its loss is on the way: nothing is known of it that is not being acted upon
+        elif not self._leader.should_run(ready):
+            self._submit(c.Withdrawn(*key), receipt=receipt)
+        else:
+            self._requeue_with_backoff(key, ready, lost)
+
+    def _requeue_with_backoff(self, key: AttemptKey, ready: ReadyAttempt, lost: AttemptLoss) -> None:
+        """It certainly did not run, so nothing needs to be recorded; but not for ever."""
+        times = self.requeues.get(key, 0) + 1
+        if times > self._settings.requeues_max:
+            self.requeues.pop(key, None)
+            text = f"no worker could start it in {times} tries: {lost.reason}"
+            self._submit(c.Completed(*key, self.failure_result(key, lost.code, text)))
+            return
+        self.requeues[key] = times
+        ready.program.record_duration(
+            key[1], None
+        )  # where it could not start is not to get it for being near
+        delay = min(self._settings.requeue_delay_s * 2 ** (times - 1), self._settings.requeue_delay_s_max)
+        self._leader.later(delay, lambda: self._leader.redispatch(ready))

@@ -1,0 +1,120 @@
+"""The task that an attempt becomes when it is handed out. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from node.coordinator.engine import DRAFT_SUFFIX
+from node.coordinator.run.retries.in_doubt_writes import key_suffix
+from node.coordinator.state.effects import ReadyAttempt
+from node.coordinator.state.executions.breakpoints import BreakpointStop
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL
+from node.coordinator.state.state import Execution, Scope, parent_scope, steps_given
+from node.language import codec
+from node.language.messages import Task, TaskBreakpoints, override_key
+from node.telemetry.trace_ids import execution_span, with_parent_span
+from node.values.references import fields_of, object_of
+
+_ITEM: Final = codec.encode("item")
+
+
+def task_for(ready: ReadyAttempt, deadline_s: float | None, level: int = LEVEL) -> Task:
+    """Everything that a runner needs of this attempt beside the plan. `level` is that of the cluster."""
+    x, scope, attempt = ready.execution, ready.scope, ready.attempt
+    program = ready.program
+    segment, path = attempt.segment, scope.path
+    needs = program.needs[segment]
+    key = f"{x.id}:{program.last_steps[segment]}"
+    if path:
+        key += ":" + ".".join(map(str, path))
+    if x.generation or attempt.generation or scope.doubts or x.retry_state is not None:
+        key += key_suffix(x, program, scope, attempt)
+    inputs: dict[int, bytes] = {}
+    item = scope.item
+    if needs or attempt.edited is not None:
+        inputs, item = inputs_of(ready)
+    has_state = program.segments[segment].shared_state
+    if x.migrated is not None or x.brought is not None or scope.brought:
+        given = program.step_sets[segment].intersection(steps_given(x, scope, segment))
+        inputs |= {step: scope.outputs[step] for step in sorted(given) if step in scope.outputs}
+        has_state = has_state or program.level == 1
+    stops = None
+    if attempt.stop is not None and (attempt.stop.inputs or attempt.stop.results):
+        stops, values = _breakpoint_overrides(program, attempt.stop)
+        inputs |= values
+    return Task(
+        x.id,
+        segment,
+        path,
+        attempt.number,
+        x.plan,
+        inputs,
+        x.shared if has_state else None,
+        x.context,
+        item,
+        attempt.resume,
+        key,
+        deadline_s,
+        attempt.heartbeat,
+        with_parent_span(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
+        level,
+        x.has_new_inputs,
+        stops,
+    )
+
+
+def _breakpoint_overrides(program: Program, stop: BreakpointStop) -> tuple[TaskBreakpoints, dict[int, bytes]]:
+    """What people have given to steps at breakpoints."""
+    number = program.plan.step_ids.index
+    places = {number(id): program.breakpoint_input_source(number(id)) for id in stop.inputs}
+    edited = {step: place for step, place in places.items() if isinstance(place, int)}
+    values = {override_key(number(id)): value for id, value in (stop.inputs | stop.results).items()}
+    assert len(edited) == len(places), "checked when they were edited"
+    return TaskBreakpoints(edited=edited, skipped=tuple(map(number, stop.results))), values
+
+
+def workflow_for_steps(x: Execution) -> str:
+    """Whose rights and names its steps have; "": it was sent along (sent_along.py)."""
+    return "" if x.workflow_version is None else x.workflow_id.removesuffix(DRAFT_SUFFIX)
+
+
+def inputs_of(ready: ReadyAttempt) -> tuple[dict[int, bytes], bytes | None]:
+    """Results that an attempt gets, by step, and what it knows of its loop's round; as edited, if they are."""
+    scope, attempt, program = ready.scope, ready.attempt, ready.program
+    needs = program.needs[attempt.segment]
+    inputs = results_for(ready, needs) if needs else {}
+    item = scope.item
+    if attempt.edited is not None:
+        place = program.editable_input_source(attempt.segment)
+        if place == -1:
+            item = _with_item(item, attempt.edited)
+        elif type(place) is int:
+            inputs[place] = attempt.edited
+    return inputs, item
+
+
+def _with_item(item: bytes | None, edited: bytes) -> bytes | None:
+    """What a loop body knows of its round, with another item."""
+    if item is None:
+        return None
+    fields = fields_of(item)
+    assert fields is not None, "checked when it was edited"
+    return object_of([(key, edited if key == _ITEM else value) for key, value in fields])
+
+
+def results_for(ready: ReadyAttempt, needs: Iterable[int]) -> dict[int, bytes]:
+    """Results that a segment needs: of its own scope, or of one around it."""
+    x, scope = ready.execution, ready.scope
+    if scope.body == 0:
+        outputs = x.outputs
+        return {step: outputs[step] for step in needs if step in outputs}
+    found: dict[int, bytes] = {}
+    enclosing: Scope | None = scope
+    while enclosing is not None:
+        for step in needs:
+            if step not in found and step in enclosing.outputs:
+                found[step] = enclosing.outputs[step]
+        enclosing = parent_scope(x, ready.program, enclosing) if enclosing.body else None
+    return found

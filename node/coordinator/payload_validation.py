@@ -1,0 +1,124 @@
+"""Every problem of a payload, with its place: what `validate` shows, and a start would refuse or fail on.
+
+Finds what the loader finds (JSON, field types, required fields), what the planner finds (cycles, duplicate ids, edges
+to nowhere), and step types that this node does not run: those load, and fail their execution. Warnings are beside that
+(workflow/findings.py): they make no payload invalid.
+"""
+
+from __future__ import annotations
+
+import difflib
+import json
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node.errors import Problem
+from node.language.analysis.lint import lint_workflow
+from node.language.analysis.version_hints import is_version_2_type, needs_version_2
+from node.language.definition import Definition, LoadError
+from node.language.loading import loader
+from node.language.packages.pins import NO_PACKAGES, Packages, package_step_hint, step_names
+from node.language.plan import Plan, compile_plan
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+
+# Far more than a person reads at once; a generated payload may be wrong in every step.
+problems_max = 200
+
+
+@dataclass(frozen=True, slots=True)
+class CheckReport:
+    """What a check found; `valid` is False as soon as there is one problem."""
+
+    valid: bool
+    error: str  # the first problem, in the original's words; "" when valid
+    problems: tuple[Problem, ...] = ()
+    steps_total: int = 0
+    loads: bool = True  # False: the original's decoder refuses it
+    warnings: tuple[Problem, ...] = ()  # what runs, and hardly does what was meant
+    plan: Plan | None = field(default=None, compare=False, repr=False)
+
+
+class PayloadChecker(Protocol):
+    """`check_payload` with the step types of a node."""
+
+    def __call__(
+        self,
+        raw: bytes,
+        /,
+        *,
+        elsewhere: Mapping[str, StepType] | None = None,
+        packages: Packages = NO_PACKAGES,
+    ) -> CheckReport: ...
+
+
+def check_payload(
+    raw: bytes | str,
+    user_types: Mapping[str, StepType] | None = None,
+    *,
+    elsewhere: Mapping[str, StepType] | None = None,
+    packages: Packages = NO_PACKAGES,
+) -> CheckReport:
+    """Check a payload against the built-in step types, `user_types` and `packages`. Never raises for what is in it.
+
+    `elsewhere`: stand-ins for types that only other nodes have. With it, the Python steps of a workflow that
+    requires node labels are left to the caller."""
+    registry = {**(elsewhere or {}), **LEVEL1, **(user_types or {})}
+    try:
+        definition = loader.load(raw, registry=registry, for_others=elsewhere is not None, packages=packages)
+    except LoadError as error:
+        return CheckReport(False, error.text, _problems(error), loads=False)
+    problems = [Problem(each.path, each.message) for each in definition.classification.problems]
+    plan = None
+    warnings: tuple[Problem, ...] = ()
+    try:
+        plan = compile_plan(definition)
+        warnings = tuple(Problem(found.path, found.message, "warning") for found in lint_workflow(plan))
+    except LoadError as error:
+        problems += _problems(error)
+    if definition.level == 1:  # level 2 refuses them at load
+        problems += _unknown_types(definition, {*registry, *step_names(packages)})
+    problems = problems[:problems_max]
+    steps_total = len(definition.steps)
+    if not steps_total:
+        warnings += _not_a_workflow_warning(raw)
+    if problems:
+        return CheckReport(False, problems[0].message, tuple(problems), steps_total, warnings=warnings)
+    return CheckReport(True, "", (), steps_total, warnings=warnings, plan=plan)
+
+
+def _not_a_workflow_warning(raw: bytes | str) -> tuple[Problem, ...]:
+    """Whatever is an object without `nodes` loads, as in the original, and runs nothing."""
+    try:
+        document = json.loads(raw)
+    except (ValueError, RecursionError):  # the original reads more than Python does
+        return ()
+    if not isinstance(document, dict) or "nodes" in document:
+        return ()
+    text = "it has no `nodes`, so nothing runs: is it a workflow?"
+    if document and all(isinstance(each, dict) and "base_url" in each for each in document.values()):
+        text = "this is no workflow: it has named clients of http steps, for `thaiyyal-node start --http-clients FILE`"
+    return (Problem("", text, "warning"),)
+
+
+def _problems(error: LoadError) -> tuple[Problem, ...]:
+    return tuple(Problem(found.path, found.message, error.code) for found in error.problems)
+
+
+def _unknown_types(definition: Definition, names: Collection[str]) -> list[Problem]:
+    found = []
+    for position, step in enumerate(definition.steps):
+        if step.type in definition.step_types or step.type in names:
+            continue
+        similar = difflib.get_close_matches(step.type, names, n=1)
+        hint = (
+            f"; did you mean {similar[0]!r}?"
+            if similar
+            else f"{package_step_hint(step.type)}; is its module loaded (--load)?"
+        )
+        message = f"there is no step type {step.type!r}{hint}" if step.type else "the step has no type"
+        if is_version_2_type(step.type):
+            message = needs_version_2(f"the step type {step.type!r}")
+        found.append(Problem(f"nodes[{position}].type", message, "unknown_step_type"))
+    return found

@@ -1,0 +1,153 @@
+"""How long an attempt of a step takes, and how likely it is to fail.
+
+Both are told by the last attempts of that step with an input of about that size; while these are few, by those of
+the step; then by those of its type.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Literal, NamedTuple, TypeVar
+
+from msgspec import Struct
+
+from node.coordinator.prediction.proportions import Z_90, wilson
+from node.coordinator.prediction.quantiles import decay_weights, effective_sample_size, interpolate, quantiles
+
+attempts_min: Final = 20
+attempts_max: Final = 500
+"""The last so many attempts tell of a step, of one of its classes of input size, or of a type."""
+groups_max: Final = 500
+"""Types, steps and classes of one workflow that have times. Beyond it, classes are left out first, then rare steps."""
+HALF_LIFE: Final = 100
+"""An attempt counts half as much as the one that is so many newer."""
+SHARES: Final = (0.0, 0.01, 0.05, 0.1, 0.25, 0.5, 0.75, 0.8, 0.9, 0.95, 0.98, 0.99, 1.0)
+
+Basis = Literal["size", "step", "type"]
+_Statistic = TypeVar("_Statistic")
+
+
+class AttemptSample(NamedTuple):
+    """One that has ended by itself. Without a `step` it tells of its type alone, as one of another workflow does."""
+
+    step: str
+    type: str
+    bytes_in: int | None
+    took_s: float
+    failed: bool = False
+
+
+class DurationQuantiles(Struct, frozen=True, array_like=True):
+    """Of `count` attempts that completed. `at_shares_s` has the quantile for each of `SHARES`."""
+
+    basis: Basis
+    count: int
+    mean_s: float
+    at_shares_s: tuple[float, ...]
+
+    def quantile_s(self, share: float) -> float:
+        """So many of the next attempts will take at most so long."""
+        return interpolate(SHARES, self.at_shares_s, share)
+
+    def longer_than(self, open_s: float) -> float:
+        """The share of attempts that took less. 0.99 takes 99 of them: 20 cannot tell of one in a hundred."""
+        return min(interpolate(self.at_shares_s, SHARES, open_s), self.count / (self.count + 1))
+
+
+class FailureRate(Struct, frozen=True, array_like=True):
+    """`share` of `count` attempts failed. The probability is between `low` and `high` in 90 of 100 cases."""
+
+    basis: Basis
+    count: int
+    share: float
+    low: float
+    high: float
+
+
+class AttemptGroupStats(Struct, frozen=True, array_like=True):
+    """Of one group. No `times`: too few of its attempts completed."""
+
+    times: DurationQuantiles | None
+    failure: FailureRate
+
+
+class StepStatistics(Struct, frozen=True, array_like=True):
+    """What is known of the steps of one workflow. `by_size`: by step, then by `size_class`."""
+
+    by_size: dict[str, dict[int, AttemptGroupStats]] = {}
+    by_step: dict[str, AttemptGroupStats] = {}
+    by_type: dict[str, AttemptGroupStats] = {}
+
+    def times(self, step: str, type: str = "", bytes_in: int | None = None) -> DurationQuantiles | None:
+        """None where next to nothing is known."""
+        return self._first(step, type, bytes_in, lambda seen: seen.times)
+
+    def failure(self, step: str, type: str = "", bytes_in: int | None = None) -> FailureRate | None:
+        """Of one attempt. None where next to nothing is known."""
+        return self._first(step, type, bytes_in, lambda seen: seen.failure)
+
+    def _first(
+        self,
+        step: str,
+        type: str,
+        bytes_in: int | None,
+        select: Callable[[AttemptGroupStats], _Statistic | None],
+    ) -> _Statistic | None:
+        of_size = None if bytes_in is None else self.by_size.get(step, {}).get(size_class(bytes_in))
+        for stats in (of_size, self.by_step.get(step), self.by_type.get(type)):
+            if stats is not None and (found := select(stats)) is not None:
+                return found
+        return None
+
+
+def size_class(size: int) -> int:
+    """Each has sizes up to twice those of the one before."""
+    return max(size, 0).bit_length()
+
+
+def compute_step_statistics(attempts: Iterable[AttemptSample]) -> StepStatistics:
+    """The newest first."""
+    groups: dict[tuple[Basis, str, int], list[AttemptSample]] = {}
+    for attempt in attempts:
+        if not 0 <= attempt.took_s < math.inf:
+            continue
+        keys: list[tuple[Basis, str, int]] = [("type", attempt.type, 0)] if attempt.type else []
+        if attempt.step:
+            keys.append(("step", attempt.step, 0))
+            if attempt.bytes_in is not None:
+                keys.append(("size", attempt.step, size_class(attempt.bytes_in)))
+        for key in keys:
+            if len(group := groups.setdefault(key, [])) < attempts_max:
+                group.append(attempt)
+    enough = [key for key, group in groups.items() if len(group) >= attempts_min]
+    enough.sort(key=lambda key: (("type", "step", "size").index(key[0]), -len(groups[key])))
+    steps = StepStatistics()
+    for basis, name, size in enough[:groups_max]:
+        stats = _group_stats(basis, groups[basis, name, size])
+        if basis == "size":
+            steps.by_size.setdefault(name, {})[size] = stats
+        else:
+            (steps.by_step if basis == "step" else steps.by_type)[name] = stats
+    return steps
+
+
+def times_of(took_s: Sequence[float], basis: Basis = "step") -> DurationQuantiles | None:
+    """The newest first. None of too few."""
+    took_s = took_s[:attempts_max]
+    if len(took_s) < attempts_min:
+        return None
+    weights = decay_weights(len(took_s), HALF_LIFE)
+    values = list(zip(took_s, weights, strict=True))
+    mean_s = sum(value * weight for value, weight in values) / sum(weights)
+    return DurationQuantiles(basis, len(values), mean_s, tuple(quantiles(values, SHARES)))
+
+
+def _group_stats(basis: Basis, attempts: Sequence[AttemptSample]) -> AttemptGroupStats:
+    weights = decay_weights(len(attempts), HALF_LIFE)
+    failed = sum(weight for attempt, weight in zip(attempts, weights, strict=True) if attempt.failed)
+    share, of = failed / sum(weights), effective_sample_size(weights)
+    return AttemptGroupStats(
+        times_of([attempt.took_s for attempt in attempts if not attempt.failed], basis),
+        FailureRate(basis, len(attempts), share, *wilson(share * of, of, Z_90)),
+    )

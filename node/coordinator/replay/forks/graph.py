@@ -1,0 +1,214 @@
+"""A definition by the ids of its steps, and where two of them begin to differ."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from node.coordinator.state.executions.program import Program
+from node.language.analysis.references import ReferenceFinder
+from node.language.analysis.state_uses import StateUse
+from node.language.analysis.step_equivalence import canonical_step_data, step_fingerprint
+from node.language.messages import SegmentPlan
+from node.language.plan import Plan
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.plan import context_names, fields_read
+
+Path = tuple[int, ...]
+StepInRound = tuple[str, Path]
+"""The id of a step, and its round."""
+
+_NAMED: Final = re.compile(r"(.+?)((?:\[[0-9]{1,9}\])+)", re.DOTALL)
+_OWN_STATE: Final = frozenset({"accumulator", "cache", "counter"})
+
+
+def format_step_in_round(place: StepInRound) -> str:
+    """`discount[2]`."""
+    return place[0] + "".join([f"[{index}]" for index in place[1]])
+
+
+def parse_step_in_round(name: str, ids: Collection[str]) -> StepInRound:
+    """The other way. An id may have brackets of its own."""
+    found = None if name in ids else _NAMED.fullmatch(name)
+    return (name, ()) if found is None else (found[1], tuple(map(int, found[2][1:-1].split("]["))))
+
+
+class DefinitionGraph:
+    """Numbers and segments are those of `program`: a process that lacks some step types cuts `plan` otherwise."""
+
+    def __init__(self, program: Program, plan: Plan) -> None:
+        self.program, self.plan = program, plan
+        self.ids = program.plan.step_ids
+        self.numbers = {id: step for step, id in enumerate(self.ids)}
+        self.steps = {step.id: step for step in plan.steps}
+        self.segment_of = {self.ids[step]: each for each in program.segments for step in each.steps}
+        self.scopes: dict[int, list[SegmentPlan]] = {}
+        """The segments of each; every one stands behind those that it waits for."""
+        for segment in program.segments:
+            self.scopes.setdefault(segment.scope, []).append(segment)
+
+    @cached_property
+    def ports(self) -> dict[int, str | None]:
+        """Of the edges that can activate a segment, at language level 2. None is the unnamed one."""
+        found: dict[int, str | None] = {}
+        left: dict[tuple[int, int], list[str | None]] = {}
+        for edge in self.program.plan.edges if self.program.level > 1 else ():
+            if edge.kind == "flow":
+                pair = source, target = edge.source_segment, edge.target_segment
+                if pair not in left:
+                    first = self.ids[self.program.segments[target].steps[0]]
+                    left[pair] = self.ports_between(self.program.last_steps[source], first)
+                found[edge.index] = left[pair].pop(0)
+        return found
+
+    def ports_between(self, source: str, target: str) -> list[str | None]:
+        """In the order of the edges."""
+        return [port for id, port in self.steps[target].sources if id == source]
+
+    def loop_in(self, segment: SegmentPlan) -> int | None:
+        """The body of its first step, if that is a loop."""
+        return None if segment.body in self.program.reminders else segment.body
+
+    def enclosing_loops(self, id: str) -> list[str]:
+        """Outermost first: one for each number in its path."""
+        found, body = [], self.segment_of[id].scope
+        while body:
+            loop = self.program.segments[self.program.loop_of[body]]
+            found.append(self.ids[loop.steps[0]])
+            body = loop.scope
+        return found[::-1]
+
+    def effect_of(self, id: str) -> str:
+        """That of its task, if it stands for that."""
+        segment = self.segment_of[id]
+        return segment.effect if id == self.main_step(segment) else "pure"
+
+    def main_step(self, segment: SegmentPlan) -> str:
+        """The one that an attempt stands for: that waits, or has the effect."""
+        return self.ids[segment.steps[0 if segment.effect == "wait" else -1]]
+
+    def inputs_read(self, id: str) -> set[str] | None:
+        """Names of the execution's inputs that a step may read; None: any."""
+        step = self.steps[id]
+        if self.program.level == 1:
+            return fields_read(canonical_step_data(self.plan, step).replace('"context_', '"'), "context")
+        found: set[str] = set()
+        for expression in step.step.data.expressions if isinstance(step.step.data, StepData) else ():
+            for root in {"inputs", "context"}.intersection(expression.names):
+                if (fields := fields_read(expression.text, root)) is None:
+                    return None
+                found |= fields
+        return found
+
+    def results_read(self, id: str) -> set[str]:
+        """Steps that feed it, or that it names."""
+        step = self.steps[id]
+        found = {source for source, _ in step.sources if source in self.steps}
+        if self.program.level == 1:
+            return found.union(self._references.find(step.step))
+        expressions = step.step.data.expressions if isinstance(step.step.data, StepData) else ()
+        return found.union(*[expression.nodes for expression in expressions])
+
+    @cached_property
+    def _references(self) -> ReferenceFinder:
+        return ReferenceFinder(self.numbers)
+
+    @cached_property
+    def state_uses(self) -> list[tuple[str, StateUse]]:
+        """With the id of each. At language level 1 a step may read whatever its data names."""
+        if self.program.level > 1:
+            return [(self.plan.steps[use.step].id, use) for use in self.plan.state_uses]
+        changes = {id: self._changed_at_level_1(id) for id in self.ids}
+        names = frozenset().union(*changes.values())
+        found = []
+        for at, id in enumerate(self.ids if names else ()):
+            text = f"{self.steps[id].type} {canonical_step_data(self.plan, self.steps[id])}"
+            reads_any = any(fields_read(text, root) is None for root in ("variables", "context"))
+            reads = frozenset([name for name in names if reads_any or name in text])
+            found.append((id, StateUse(at, reads, changes[id], 0)))
+        return found
+
+    def _changed_at_level_1(self, id: str) -> frozenset[str]:
+        step = self.steps[id]
+        data = step.step.data or {}
+        if step.type == "variable" and data.get("var_op") != "get":
+            return frozenset({str(data.get("var_name"))})
+        if step.type in ("context_variable", "context_constant"):
+            return frozenset(map(str, context_names(step.step)))
+        return frozenset({step.type}) & _OWN_STATE
+
+
+class DefinitionDifferences(NamedTuple):
+    """In steps of the new definition."""
+
+    own: list[str]  # that are new, or mean something else
+    steps: set[str]  # these, and all that comes after one of them: nothing of it is kept
+    bodies: set[str]  # loops with one of those inside: their rounds are kept as far as they are the same
+
+
+def compare_definitions(
+    old: DefinitionGraph, new: DefinitionGraph, rerun: Collection[str] = ()
+) -> DefinitionDifferences:
+    """`anew`: steps that are to run again though they are the same."""
+    is_same = old.program.plan.hash == new.program.plan.hash
+    own = [] if is_same else [id for id in new.ids if _step_signature(old, id) != _step_signature(new, id)]
+    found = DefinitionDifferences(own, {*own, *rerun}, set())
+    if found.steps or not is_same:
+        _propagate(old, new, 0, found, is_downstream=False)
+    return found
+
+
+def _step_signature(flow: DefinitionGraph, id: str) -> object:
+    """With what stands before it: its edges, the loops around it, who has changed the shared state that it reads."""
+    if id not in flow.steps:
+        return None
+    step, level = flow.steps[id], flow.program.level
+    if level == 1:
+        before: object = flow.ids[flow.numbers[id] - 1] if flow.numbers[id] else None
+    else:
+        reads = {name for user, use in flow.state_uses if user == id for name in use.reads}
+        before = [
+            writer
+            for writer, use in (flow.state_uses if reads else ())
+            if flow.numbers[writer] < flow.numbers[id]
+            and any(name in reads or f"any {name.split(' ', 1)[0]}" in reads for name in use.changes)
+        ]
+    return level, step_fingerprint(flow.plan, step), step.sources, flow.enclosing_loops(id), before
+
+
+def _propagate(
+    old: DefinitionGraph,
+    new: DefinitionGraph,
+    body: int,
+    found: DefinitionDifferences,
+    *,
+    is_downstream: bool,
+) -> bool:
+    """Along the edges of one scope. Does anything in it differ?"""
+    downstream: set[int] = set()
+    for segment in new.scopes.get(body, ()):
+        differs = is_downstream or segment.index in downstream
+        for id in [new.ids[step] for step in segment.steps]:
+            differs = differs or id in found.steps
+            if differs:
+                found.steps.add(id)
+            inner = new.loop_in(segment) if new.numbers[id] == segment.steps[0] else None
+            if inner is not None and (
+                _propagate(old, new, inner, found, is_downstream=differs)
+                or _terminal_steps(old, id) != _terminal_steps(new, id)
+            ):
+                found.bodies.add(id)
+                differs = True
+        if differs:
+            downstream.update(
+                [segment.index, *[edge.target for edge in new.program.edges_out[segment.index]]]
+            )
+    return bool(downstream)
+
+
+def _terminal_steps(flow: DefinitionGraph, loop: str) -> list[str]:
+    """The steps that give a round its result."""
+    body = flow.segment_of[loop].body if loop in flow.segment_of else None
+    return [] if body is None else [flow.ids[step] for step in flow.program.bodies[body].terminals]

@@ -1,0 +1,456 @@
+"""How each built-in step of level 2 makes its result, field by field, of what it gets. Pure.
+
+A rule gives the trace of the whole result. What it says is held against the recorded value by whoever uses it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cache
+from typing import Any, Final, NamedTuple
+
+from node.language.steps.base import RunState, Services, Step, StepFailed
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.lineage.traced_functions import flatten_traces, trace_keyed_call
+from node.language.v2.lineage.tracer import TRACED_CALLS_MAX, TracingScope
+from node.language.v2.lineage.traces import (
+    PathKey,
+    ValueTrace,
+    assemble_trace,
+    element_traces,
+    has_part,
+    keys_of,
+)
+from node.language.v2.step_types import LEVEL2
+from node.language.v2.steps.control import caught_error
+from node.language.v2.steps.expression_steps import ARRAY_KEYS
+from node.language.values import Value
+
+ROUND: Final = "\0round"
+"""With a number, the result of that round of the step's loop; as the next, no expression can name it."""
+SHARED: Final = "\0shared"
+"""With `counter` or `accumulator`, what that was before the step."""
+_LEVELS_MAX: Final = 100
+
+
+class StepTraceContext(NamedTuple):
+    """One step as it ran. `inputs`: what its edges brought; `before`: the counter or accumulator, if it was set."""
+
+    step: Step
+    scope: TracingScope
+    inputs: list[ValueTrace]
+    result: Value
+    execution: str
+    before: ValueTrace | None = None
+
+    @property
+    def data(self) -> Mapping[str, Any]:
+        return self.step.data or {}
+
+    @property
+    def input(self) -> ValueTrace:
+        return self.inputs[0] if self.inputs else ValueTrace(None)
+
+    def field(self, name: str) -> ValueTrace:
+        """Of its data, filled in."""
+        return self.scope.trace_data(self.data.get(name))
+
+    def settings(self) -> list[ValueTrace]:
+        """All fields of its data; for types none of which is an expression."""
+        return [self.field(name) for name in self.data if name != "label"]
+
+    def element_trace(self, text: str, array: ValueTrace, index: int, **more: ValueTrace) -> ValueTrace:
+        """An expression as a step over an array evaluates it."""
+        item, number = array.part(index), ValueTrace(float(index), "index")
+        return self.scope.trace_expression(text, input=item, item=item, index=number, items=array, **more)
+
+    def result_trace(self, text: str, reads: list[ValueTrace], **fields: ValueTrace) -> ValueTrace:
+        """Its result, an object: these fields are what their traces say, the others are computed of `reads`."""
+        result = self.result
+
+        def part(key: PathKey) -> ValueTrace:
+            return fields.get(str(key)) or ValueTrace(result[key], text, reads)
+
+        return ValueTrace(result, text, parts=part)
+
+
+class TooManyElements(Exception):
+    """More elements than are followed one by one."""
+
+
+def trace_of(context: StepTraceContext) -> ValueTrace | None:
+    """None: there is no rule for this type, or it does not lead anywhere here; all that the step got counts."""
+    rule = _RULES.get(context.step.type)
+    try:
+        return None if rule is None else rule(context)
+    except (TooManyElements, ExpressionError, StepFailed, LookupError, TypeError, ValueError):
+        return None  # masks stand in for values, or what is computed anew differs
+
+
+def items_of(context: StepTraceContext) -> ValueTrace:
+    """Of a `for_each`."""
+    return _array(context.field("items") if "items" in context.data else context.input)
+
+
+def _array(given: ValueTrace) -> ValueTrace:
+    if type(given.value) is not dict:
+        return given
+    key = next((key for key in ARRAY_KEYS if isinstance(given.value.get(key), list)), None)
+    return given if key is None else given.part(key)
+
+
+def _each(array: ValueTrace) -> list[ValueTrace]:
+    if len(array.value) > TRACED_CALLS_MAX:
+        raise TooManyElements
+    return element_traces(array)
+
+
+def _lazily(value: Value, text: str, part: Callable[[int], ValueTrace], whole: ValueTrace) -> ValueTrace:
+    """An array whose elements are looked at only when somebody asks."""
+    return (
+        ValueTrace(value, text, parts=cache(lambda key: part(int(key))))
+        if value
+        else ValueTrace(value, text, [whole])
+    )
+
+
+# --- values, and steps that pass one on -------------------------------------------------------------------
+
+
+def _field_rule(name: str) -> Callable[[StepTraceContext], ValueTrace]:
+    return lambda context: context.field(name)
+
+
+def _wraps(context: StepTraceContext) -> ValueTrace:
+    """`value` is its input."""
+    return context.result_trace("", context.settings(), value=context.input)
+
+
+def _condition(context: StepTraceContext) -> ValueTrace:
+    text = context.data["condition"]
+    return context.result_trace(
+        text, [context.scope.trace_expression(text)], value=context.input, condition=ValueTrace(text)
+    )
+
+
+def _switch(context: StepTraceContext) -> ValueTrace:
+    cases = context.data["cases"][: int(context.result["case_index"]) + 1]
+    texts = [case["when"] for case in cases if not case.get("is_default")]
+    return context.result_trace(
+        "; ".join(texts), list(map(context.scope.trace_expression, texts)), value=context.input
+    )
+
+
+def _try_catch(context: StepTraceContext) -> ValueTrace:
+    given = context.input
+    if caught_error(given.value) is None:
+        return _wraps(context)
+    error = given.part("error")
+    fallback = context.field("fallback_value")
+    value = fallback.selected_by(f"fallback_value {fallback.text}".strip(), [error])
+    return context.result_trace("", [error], value=value, error=error, error_message=error.part("message"))
+
+
+def _timeout(context: StepTraceContext) -> ValueTrace:
+    return context.result_trace("", [context.input]) if context.result["timed_out"] else _wraps(context)
+
+
+def _extract(context: StepTraceContext) -> ValueTrace:
+    if context.data.get("field") is None:
+        return ValueTrace(context.result, parts=context.input.part)
+    name = context.field("field")
+    return context.result_trace(
+        "", [name], value=context.input.part(name.value).selected_by(name.text, [name])
+    )
+
+
+def _join(context: StepTraceContext) -> ValueTrace:
+    every = assemble_trace(context.inputs, "")
+    return context.result_trace(
+        "",
+        context.inputs[: None if len(context.inputs) > 1 else 0],
+        value=context.input,
+        values=every,
+        results=every,
+    )
+
+
+def _split(context: StepTraceContext) -> ValueTrace:
+    outputs = assemble_trace(dict.fromkeys(context.result["outputs"], context.input), "")
+    return context.result_trace("", context.settings(), value=context.input, outputs=outputs)
+
+
+def _transform(context: StepTraceContext) -> ValueTrace | None:
+    kind, given = context.field("transform_type").value, context.input
+    if kind == "to_array":
+        return assemble_trace(context.inputs, kind)
+    if kind == "values":
+        return assemble_trace([given.part(key) for key in sorted(given.value)], kind)
+    if kind == "flatten":
+        return assemble_trace(flatten_traces(_each(given), _LEVELS_MAX), kind)
+    if kind == "to_object":
+        items = _each(given)
+        return assemble_trace(
+            {key.value: value for key, value in zip(items[::2], items[1::2], strict=False)}, kind
+        )
+    return None
+
+
+# --- state ------------------------------------------------------------------------------------------------
+
+
+def _variable(context: StepTraceContext) -> ValueTrace:
+    result = context.result
+    if result["operation"] == "set":
+        return _wraps(context)
+    return context.result_trace(
+        "", context.settings(), value=ValueTrace(result["value"], path=("variables", result["var_name"]))
+    )
+
+
+def _counter_or_accumulator(context: StepTraceContext) -> ValueTrace:
+    settings, result = context.settings(), context.result
+    is_reset = context.step.type == "counter" and (
+        result["operation"] == "reset" or context.data.get("initial_value") is not None
+    )
+    before = [] if context.before is None or is_reset else [context.before]
+    added = (
+        context.inputs[:1] if context.step.type == "accumulator" and result["operation"] != "count" else []
+    )
+    text = f"{context.step.type}: {result['operation']}"
+    value = ValueTrace(result["value"], text, [*before, *added, *settings])
+    if result["operation"] == "array" and added:
+        earlier = before[0] if before else context.field("initial_value")
+        value = assemble_trace([*element_traces(earlier), *added], text)
+    elif before and result["operation"] == "get":
+        value = before[0]
+    return context.result_trace(text, settings, value=value)
+
+
+def _context(context: StepTraceContext) -> ValueTrace:
+    entries = element_traces(context.field("context_values"))
+    defined = assemble_trace({entry.value["name"]: entry.part("value") for entry in entries}, "")
+    value = context.field("context_value")
+    return context.result_trace(
+        "", [context.field("context_name")], value=value, variables=defined, constants=defined
+    )
+
+
+# --- arrays -----------------------------------------------------------------------------------------------
+
+
+def _by_element(
+    context: StepTraceContext, array: ValueTrace, expression: str, *fields: str
+) -> tuple[str, Callable[[int], ValueTrace]]:
+    """What a step computes of each element: by an expression of its data, or the first of `fields`, or nothing."""
+    text = context.data.get(expression)
+    if text:
+        return text, lambda index: context.element_trace(text, array, index)
+    name = next((context.field(field).value for field in fields if context.data.get(field)), None)
+    if name is None:
+        return "", array.part
+
+    def field_of(index: int) -> ValueTrace:
+        item = array.part(index)
+        return item.part(name) if has_part(item.value, name) else ValueTrace(None, f"no field {name}", [item])
+
+    return f"field {name}", field_of
+
+
+def _map(context: StepTraceContext) -> ValueTrace:
+    array = _array(context.input)
+    text, of = _by_element(context, array, "" if context.data.get("field") else "expression", "field")
+    return context.result_trace(text, [array], results=_lazily(context.result["results"], text, of, array))
+
+
+def _flat_map(context: StepTraceContext) -> ValueTrace:
+    array = _array(context.input)
+    text, of = _by_element(context, array, "expression", "field")
+    parts = [of(index) for index in range(len(_each(array)))]
+    return context.result_trace(text, [array], flattened=assemble_trace(flatten_traces(parts, 1), text))
+
+
+def _reduce(context: StepTraceContext) -> ValueTrace:
+    array, text = _array(context.input), context.data["expression"]
+    start = context.field("initial_value") if "initial_value" in context.data else ValueTrace(0.0)
+    found = start
+    for index in range(len(_each(array))):
+        found = context.element_trace(text, array, index, accumulator=found)
+    return context.result_trace(
+        text, [array], result=found, final_value=found, initial_value=context.field("initial_value")
+    )
+
+
+def _selection(context: StepTraceContext) -> ValueTrace:
+    """filter, partition and find."""
+    array = _array(context.input)
+    text, of = _by_element(context, array, "condition" if context.data.get("condition") else "expression")
+    items, result = _each(array), context.result
+    if "index" in result:
+        index = int(result["index"])
+        holds = of(index)
+        return context.result_trace(
+            text, [holds], found=items[index].selected_by(text, [holds]), condition=ValueTrace(text)
+        )
+    holding = [of(index) for index in range(len(items))]
+    passed, others = (
+        assemble_trace(
+            [item for item, holds in zip(items, holding, strict=True) if holds.value is wanted], text, holding
+        )
+        for wanted in (True, False)
+    )
+    fields = {"filtered": passed, "passed": passed, "failed": others, "condition": ValueTrace(text)}
+    return context.result_trace(
+        text, holding or [array], input_count=ValueTrace(float(len(items)), text, [array]), **fields
+    )
+
+
+def _keyed(context: StepTraceContext, function: str, *fields: str) -> tuple[str, ValueTrace, ValueTrace]:
+    array = _array(context.input)
+    text, of = _by_element(context, array, "key", *fields)
+    items = _each(array)
+    order = [ValueTrace(context.result["order"])] if function == "sort" else []
+    return (
+        text,
+        array,
+        trace_keyed_call(function, text, items, [of(index) for index in range(len(items))], *order),
+    )
+
+
+def _sort(context: StepTraceContext) -> ValueTrace:
+    text, array, found = _keyed(context, "sort", "field")
+    return context.result_trace(text, [array], sorted=found)
+
+
+def _unique(context: StepTraceContext) -> ValueTrace:
+    text, array, found = _keyed(context, "unique", "field", "by_field")
+    return context.result_trace(text, [array], unique=found)
+
+
+def _group_by(context: StepTraceContext) -> ValueTrace:
+    text, array, groups = _keyed(context, "groupBy", "field", "key_field")
+    result, name = context.result, context.field("value_field").value
+    what = f"{result['aggregate']} of {name or 'the elements'}"
+
+    def of_group(key: str, group: PathKey) -> ValueTrace:
+        members = element_traces(groups.part(group))
+        values = members if key == "counts" else [member.part(name) for member in members]
+        return (
+            assemble_trace(values, what) if key == "values" else ValueTrace(result[key][group], what, values)
+        )
+
+    aggregates = {
+        key: assemble_trace({group: of_group(key, group) for group in keys_of(result[key])}, what)
+        for key in result
+        if key != "groups" and type(result[key]) is dict
+    }
+    return context.result_trace(text, [array], groups=groups, **aggregates)
+
+
+def _rearrangement(context: StepTraceContext) -> ValueTrace:
+    """Steps that do not look into elements run once more, on traces in place of these."""
+    step, result = context.step, context.result
+    data = {name: context.field(name) for name in context.data if name != "label"}
+    array = _array(context.input)
+    items: Value = _each(array) if isinstance(array.value, list) else None
+    fields = {name: trace.value for name, trace in data.items()}
+    if step.type == "transpose":
+        items = list(map(element_traces, items))
+    if step.type == "zip":
+        items = items if array is context.input else None
+        given = element_traces(data.get("arrays") or ValueTrace(None))
+        fields["arrays"] = [_each(_array(each)) for each in given if each.value is not None]
+    again: Value = LEVEL2[step.type].run(
+        Step(step.id, step.type, fields), [items], RunState(context.execution), Services()
+    )
+    arrays = {
+        key: assemble_trace(value, "")
+        for key, value in again.items()
+        if isinstance(value, list) and key in result
+    }
+    return context.result_trace("", [array, *data.values()], **arrays)
+
+
+def _compact(context: StepTraceContext) -> ValueTrace:
+    """What is left out does not depend on its place: so each element is the next equal one."""
+    array = _array(context.input)
+    left = iter(_each(array))
+    kept = [
+        next((item for item in left if type(item.value) is type(value) and item.value == value), array)
+        for value in context.result["compacted"]
+    ]
+    return context.result_trace("", [array], compacted=assemble_trace(kept, ""))
+
+
+# --- loops ------------------------------------------------------------------------------------------------
+
+
+def _for_each(context: StepTraceContext) -> ValueTrace:
+    results, items = context.result["results"], items_of(context)
+    text = "the results of its rounds"
+    rounds = _lazily(results, text, lambda index: ValueTrace(results[index], path=(ROUND, index)), items)
+    count = ValueTrace(float(len(results)), "how many items it has", [items])
+    failed = [
+        rounds.part(index)
+        for index, value in enumerate(results)
+        if value is None and context.result["failed"]
+    ]
+    return context.result_trace(
+        "how its rounds have ended", failed or [items], results=rounds, input_count=count
+    )
+
+
+def _while_loop(context: StepTraceContext) -> ValueTrace:
+    text, rounds = context.data["condition"], int(context.result["iterations"])
+    final = ValueTrace(context.result["final_value"], path=(ROUND, rounds - 1)) if rounds else context.input
+    ended = context.scope.trace_expression(
+        text, input=final, item=final, index=ValueTrace(float(rounds), "index")
+    )
+    return context.result_trace(text, [ended], final_value=final, condition=ValueTrace(text))
+
+
+_RULES: Final[Mapping[str, Callable[[StepTraceContext], ValueTrace | None]]] = {
+    "expression": lambda context: context.scope.trace_expression(context.data["expression"]),
+    "set": _field_rule("values"),
+    "number": _field_rule("value"),
+    "text_input": _field_rule("text"),
+    "boolean_input": _field_rule("boolean_value"),
+    "date_input": _field_rule("date_value"),
+    "datetime_input": _field_rule("datetime_value"),
+    **dict.fromkeys(("log", "visualization", "renderer"), lambda context: context.input),
+    **dict.fromkeys(
+        ("delay", "retry", "rate_limiter", "throttle", "cache", "wait_signal", "approval"), _wraps
+    ),
+    "schema_validator": lambda context: context.result_trace("", [context.input], data=context.input),
+    "condition": _condition,
+    "switch": _switch,
+    "try_catch": _try_catch,
+    "timeout": _timeout,
+    "extract": _extract,
+    "join": _join,
+    "parallel": _join,
+    "split": _split,
+    "transform": _transform,
+    "variable": _variable,
+    "counter": _counter_or_accumulator,
+    "accumulator": _counter_or_accumulator,
+    "context_variable": _context,
+    "context_constant": _context,
+    "map": _map,
+    "flat_map": _flat_map,
+    "reduce": _reduce,
+    **dict.fromkeys(("filter", "partition", "find"), _selection),
+    "sort": _sort,
+    "unique": _unique,
+    "group_by": _group_by,
+    **dict.fromkeys(("slice", "chunk", "reverse", "sample", "zip", "transpose"), _rearrangement),
+    "compact": _compact,
+    "range": lambda context: ValueTrace(context.result, "", context.settings()),
+    "for_each": _for_each,
+    "while_loop": _while_loop,
+}
+OPAQUE_STEP_TYPES: Final = frozenset({"operation", "text_operation", "parse", "format", "fail"})
+"""Types without a rule, as no part of what they give is a part of what they get."""
+EXTERNAL_STEP_TYPES: Final = frozenset({"http", "analytics", "sub_workflow", "task"})
+"""Those whose results are not made in the execution's language."""
+TRACED_STEP_TYPES: Final = frozenset(_RULES)

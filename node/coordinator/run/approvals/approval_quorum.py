@@ -1,0 +1,269 @@
+"""Approvals that several people have to agree to, or that nobody decides who has started the execution.
+
+The leader has judged each decision (leader/signals.py): that it is one, of a login, and of an approver. What is left is
+the same for everybody who holds the state, and part of `apply`: whose it is, whether they agree, and whether that is
+enough. So `by`, `approved` and `choice` of such a decision are never sealed; what became of them is seen by the steps
+that follow. With choices, so many have to make the same one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from node.coordinator.run.approvals.decisions import APPROVAL, has_ended_round, may_still_wait, names_of_login
+from node.coordinator.run.approvals.delegation import votes_of
+from node.coordinator.run.approvals.initiators import initiators_max
+from node.coordinator.run.encoded_values import NIL
+from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.state import ApprovalVote, Attempt, Execution, Scope, scopes_of
+from node.language import codec
+from node.language.messages import ApproverRequirements
+from node.language.v2.steps.approval_decisions import DECISIONS
+from node.language.v2.steps.approval_forms import CHOICE
+from node.values.references import ReferenceInvalid, array_of, fields_of, object_of
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+_APPROVED, _BY, _COMMENT, _AT, _DECISIONS = map(codec.encode, ("approved", "by", "comment", "at", DECISIONS))
+_CHOICE: Final = codec.encode(CHOICE)
+PLAINTEXT_FIELDS: Final = frozenset({_APPROVED, _BY, _CHOICE})
+"""Encoded names of what is not sealed."""
+
+
+class VoteObjection(NamedTuple):
+    """Why somebody's decision does not count. `is_second`: they have decided already; else they may not."""
+
+    text: str
+    is_duplicate: bool = False
+
+
+def deciders_of(program: Program, attempt: Attempt) -> ApproverRequirements | None:
+    """What an approval asks for beside an approver; None: nothing, or it is no approval."""
+    return program.plan.deciders.get(program.segments[attempt.segment].steps[0])
+
+
+def objection(
+    x: Execution, deciders: ApproverRequirements, by: str, attempt: Attempt | None
+) -> VoteObjection | None:
+    """`attempt`: that which waits, if one does."""
+    names = names_of_login(by)
+    if deciders.not_starter:
+        problem = _initiator_problem(x, by, names)
+        if problem is not None:
+            return VoteObjection(problem)
+    if attempt is None:
+        return None
+    for login in [each.by for each in attempt.decided or ()]:
+        if not names.isdisjoint(names_of_login(login)):
+            return VoteObjection(f"{by} has decided already{f', as {login}' if login != by else ''}", True)
+    if deciders.needed > 1 and (problem := votes_of(attempt).why_no_vote(by)):
+        return VoteObjection(problem)
+    return None
+
+
+def _initiator_problem(x: Execution, by: str, names: frozenset[str]) -> str | None:
+    if x.started_by is None or len(x.started_by) > initiators_max:
+        why = "an earlier release did" if x.started_by is None else "too many have retried or forked it"
+        return f"nobody decides who has started the execution, and who that was is not known: {why}; start it anew"
+    for login in x.started_by:
+        if not names.isdisjoint(names_of_login(login)):
+            return f"{by} has started the execution{f', as {login}' if login != by else ''}: somebody else decides"
+    if x.by_admin and not by.startswith(EXTERNAL_LOGIN_PREFIXES):
+        return (
+            f"{' or '.join(x.started_by)} has started the execution, and may make API tokens: so only logins from "
+            f"outside the cluster decide, by OpenID Connect or a client certificate, and {by} is none"
+        )
+    return None
+
+
+def is_surplus_vote(x: Execution, program: Program, name: str, segments: Sequence[int], by: str) -> bool:
+    """Nobody waits for this signal yet: has this person sent one for each approval that may come to?"""
+    if any(program.scope_of[each] or not _has_quorum_rules(program, each) for each in segments):
+        return False
+    own = _votes_of_login((x.signals or {}).get(name, ()), by)
+    return own >= sum(may_still_wait(x, program, each) for each in segments)
+
+
+def why_not_buffered(
+    x: Execution, program: Program, name: str, segments: Sequence[int], by: str
+) -> str | None:
+    """Return why a signal must not be buffered for these segments, or None if it may be.
+
+    A decision is buffered only for the first round of an approval. Otherwise, a repeated request would decide a round
+    that its sender has not seen.
+    """
+    for segment in segments:
+        step = program.segments[segment].steps[0]
+        if program.plan.step_types[step] != APPROVAL:
+            continue
+        if has_ended_round(x, program, segment):
+            return f"step {program.plan.step_ids[step]} is past its first round, and its next round is not waiting yet"
+        buffered = (x.signals or {}).get(name)
+        if not buffered or not program.scope_of[segment]:
+            continue
+        deciders = program.plan.deciders.get(step)
+        if deciders is None or deciders.needed == 1 or _votes_of_login(buffered, by):
+            return f"a decision for the first round of step {program.plan.step_ids[step]} is already buffered"
+    return None
+
+
+def _votes_of_login(payloads: Sequence[bytes], by: str) -> int:
+    names = names_of_login(by)
+    return sum(
+        parsed is not None and not names.isdisjoint(names_of_login(parsed.by))
+        for parsed in map(_parse_decision, payloads)
+    )
+
+
+def _has_quorum_rules(program: Program, segment: int) -> bool:
+    return program.segments[segment].steps[0] in program.plan.deciders
+
+
+# ---- in `apply` ------------------------------------------------------------------------------------------------
+
+
+class _ParsedDecision(NamedTuple):
+    """A decision as the leader has written it."""
+
+    by: str
+    approved: bool  # a choice is no refusal
+    fields: dict[bytes, bytes]
+    choice: str = ""
+
+
+def _parse_decision(payload: bytes) -> _ParsedDecision | None:
+    """None: it is none."""
+    try:
+        fields = dict(fields_of(payload) or ())
+        by, choice = codec.decode(fields[_BY]), codec.decode(fields[_CHOICE]) if _CHOICE in fields else ""
+        approved = True if choice else codec.decode(fields[_APPROVED])
+    except (ReferenceInvalid, codec.CodecError, KeyError):
+        return None
+    is_valid = type(by) is str and type(approved) is bool and type(choice) is str
+    return _ParsedDecision(by, approved, fields, choice) if is_valid else None
+
+
+def does_not_count(x: Execution, program: Program, attempt: Attempt, payload: bytes) -> bool:
+    """Of a signal for a step that waits."""
+    deciders = deciders_of(program, attempt)
+    return deciders is not None and not _is_valid_vote(x, deciders, attempt, _parse_decision(payload))
+
+
+def needs_more_votes(program: Program, attempt: Attempt, payload: bytes) -> bool:
+    """Will others have to agree after this decision?"""
+    deciders, parsed = deciders_of(program, attempt), _parse_decision(payload)
+    if deciders is None or parsed is None or not parsed.approved:
+        return False
+    return _votes_for_choice(attempt, parsed.choice) + 1 < deciders.needed
+
+
+def votes_missing(deciders: ApproverRequirements, attempt: Attempt) -> int:
+    """So many more have to answer at least."""
+    return deciders.needed - max(
+        [_votes_for_choice(attempt, each.choice) for each in attempt.decided or ()], default=0
+    )
+
+
+def _votes_for_choice(attempt: Attempt, choice: str) -> int:
+    return sum(each.choice == choice for each in attempt.decided or ())
+
+
+def _is_valid_vote(
+    x: Execution, deciders: ApproverRequirements, attempt: Attempt, parsed: _ParsedDecision | None
+) -> bool:
+    return parsed is not None and objection(x, deciders, parsed.by, attempt) is None
+
+
+def count_decision(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, payload: bytes
+) -> bytes | None:
+    """One more has decided. What the step gets, or None while it needs more of them."""
+    deciders, parsed = deciders_of(program, attempt), _parse_decision(payload)
+    if deciders is None:
+        return payload
+    assert parsed is not None, "whoever hands it over has looked"
+    at = datetime.fromtimestamp(t.now, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    verdict_field = _CHOICE if parsed.choice else _APPROVED
+    fields = [
+        (_BY, parsed.fields[_BY]),
+        (verdict_field, parsed.fields[verdict_field]),
+        (_COMMENT, parsed.fields.get(_COMMENT, NIL)),
+        (_AT, codec.encode(at)),
+    ]
+    first = {name for name, _ in fields}
+    fields += [(name, value) for name, value in parsed.fields.items() if name not in first]
+    decision = ApprovalVote(parsed.by, object_of(fields), parsed.choice)
+    decided = [*(attempt.decided or ()), decision]
+    missing = deciders.needed - _votes_for_choice(attempt, parsed.choice) - 1 if parsed.approved else 0
+    step = program.plan.step_ids[program.segments[attempt.segment].steps[0]]
+    about = {
+        "step": step,
+        "by": parsed.by,
+        "approved": parsed.approved,
+        CHOICE: parsed.choice,
+        "missing": missing,
+    }
+    t.add_journal_entry(
+        x, program, scope, operation_entry(t.now, "decision_counted", path=scope.path, **about)
+    )
+    if missing:
+        attempt.decided = decided
+        t.count_bytes(x, len(decision.value))
+        t.retain_payloads(x, decision.value)
+        return None
+    if deciders.needed == 1:
+        return payload
+    return object_of([*parsed.fields.items(), (_DECISIONS, _array(decided))])
+
+
+def count_buffered(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, name: str
+) -> bytes | None:
+    """A step begins to wait: what came for it before counts, as far as it still does. As `count_decision`."""
+    deciders = deciders_of(program, attempt)
+    buffered = (x.signals or {}).get(name, [])
+    if buffered and t.state.level >= LEVEL_0_23 and has_ended_round(x, program, attempt.segment, name):
+        return None  # the buffered decisions were sent for an earlier round
+    if deciders is None:
+        return t.take_signal(x, name) if buffered else None
+    at = 0
+    value: bytes | None = None
+    while value is None and at < len(buffered):
+        if _is_valid_vote(x, deciders, attempt, _parse_decision(buffered[at])):
+            value = t.count_decision(x, program, scope, attempt, t.take_signal(x, name, at))
+        else:
+            at += 1  # it may be for another step of this name
+    if value is not None and attempt.decided:
+        t.drop_votes(x, attempt)
+    return value
+
+
+def encode_votes(attempt: Attempt) -> bytes:
+    """What a step gets at the end of its time: those who had agreed."""
+    return object_of([(_DECISIONS, _array(attempt.decided))]) if attempt.decided else NIL
+
+
+def drop_votes(t: Transition, x: Execution, attempt: Attempt) -> None:
+    """Its wait is over."""
+    t.count_bytes(x, -sum([len(each.value) for each in attempt.decided or ()]))
+    attempt.decided = None
+
+
+def pending_vote_bytes(x: Execution) -> int:
+    """Of decisions that wait for others."""
+    return sum(
+        len(each.value)
+        for scope in scopes_of(x)
+        for attempt in scope.attempts.values()
+        for each in attempt.decided or ()
+    )
+
+
+def _array(decided: Sequence[ApprovalVote]) -> bytes:
+    return array_of([each.value for each in decided])

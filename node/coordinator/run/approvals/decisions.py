@@ -1,0 +1,270 @@
+"""Which steps take a signal, and who may decide an approval. Pure.
+
+The leader asks here before it proposes a signal, and `apply` whether a step may still come to wait for it. What steps
+wait for is read from their definition; what is computed there is known when a step begins to wait, and kept with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from node.caller import LoggedCaller
+from node.coordinator.state.executions.approval_request import DELEGATED, ApprovalRequest
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import PHASE_MASK, Attempt, Execution, Scope, SegmentPhase, Stage, scopes_of
+from node.language import codec
+from node.language.messages import ApproverRequirements
+from node.language.v2.shapes import has_template
+from node.language.v2.steps.approval_decisions import CLAIMED_BY, signal_name
+from node.language.v2.steps.approval_forms import ApprovalSpec, approval_spec_of
+from node.values.references import fields_of, object_of
+
+APPROVAL: Final = "approval"
+_TYPES: Final = frozenset({APPROVAL, "wait_signal"})
+LOGIN_KINDS: Final = frozenset({"local", "token", "jwt", "cert", "group"})
+"""What an entry of `approvers` may begin with, to mean one kind of login."""
+names_shown_max: Final = 20
+_NIL: Final = codec.encode(None)
+_texts: Final = msgspec.msgpack.Decoder(list[str]).decode
+_BY: Final = codec.encode("by")
+_CLAIMED: Final = codec.encode(CLAIMED_BY)
+
+
+class SignalStep(NamedTuple):
+    """What a definition says of a step that waits for a signal."""
+
+    segment: int
+    step: str
+    type: str
+    name: str | None  # None: it is computed
+    begins: str  # what a computed name begins and ends with
+    ends: str
+    approvers: tuple[str, ...] | None  # None: they are computed; (): whoever may send signals
+    deciders: ApproverRequirements | None = (
+        None  # of an approval that asks for more than one decision (counting.py)
+    )
+    asks: ApprovalSpec | None = None  # of an approval that has more to it than yes or no
+
+    def may_wait_for(self, name: str) -> bool:
+        """Could it wait for a signal of this name?"""
+        if self.name is not None:
+            return name == self.name
+        enough = len(name) >= len(self.begins) + len(self.ends)
+        return enough and name.startswith(self.begins) and name.endswith(self.ends)
+
+    def display_name(self) -> str:
+        """Its signal, for people."""
+        return self.name if self.name is not None else f"{self.begins}…{self.ends}"
+
+
+class _Node(msgspec.Struct):
+    id: str
+    data: dict[str, Any] | None = None
+
+
+class _Payload(msgspec.Struct):
+    nodes: list[_Node] = []
+
+
+_decode_payload: Final = msgspec.json.Decoder(_Payload).decode
+
+
+def signal_steps_in(program: Program, payload: bytes) -> tuple[SignalStep, ...] | None:
+    """Of all steps that wait for signals, in their order. None: the definition cannot be read."""
+    plan = program.plan
+    try:
+        data = {node.id: node.data or {} for node in _decode_payload(payload).nodes}
+    except msgspec.MsgspecError:
+        return None
+    found = []
+    for segment in plan.segments:
+        step = segment.steps[0]  # what waits outside begins its segment
+        id, type = plan.step_ids[step], plan.step_types[step]
+        if type in _TYPES:
+            if id not in data:
+                return None
+            signal_step = _signal_step(segment.index, id, type, data[id])
+            found.append(signal_step._replace(deciders=plan.deciders.get(step)))
+    return tuple(found)
+
+
+def _signal_step(segment: int, step: str, type: str, data: Mapping[str, Any]) -> SignalStep:
+    name = str(signal_name(step, type, data))
+    approvers: tuple[str, ...] | None = ()
+    if type == APPROVAL and data.get("approvers"):
+        approvers = None if has_template(data["approvers"]) else tuple(map(str, data["approvers"]))
+    asks = approval_spec_of(data) if type == APPROVAL else None
+    if not has_template(name):
+        return SignalStep(segment, step, type, name, "", "", approvers, asks=asks)
+    begins, ends = name.partition("{{")[0], name.rpartition("}}")[2]
+    return SignalStep(segment, step, type, None, begins, ends, approvers, asks=asks)
+
+
+# ---- who may decide --------------------------------------------------------------------------------------------
+
+
+def names_of(caller: LoggedCaller | None) -> frozenset[str]:
+    """What a login is called among approvers: by its subject, by the name in it, by its groups. No name that somebody
+    chose can be taken for a login of another kind."""
+    if caller is None or not caller.role:  # the node itself; somebody who has an address, and no login
+        return frozenset()
+    return names_of_login(caller.subject).union(f"group:{group}" for group in caller.groups)
+
+
+def names_of_login(subject: str) -> frozenset[str]:
+    """The same without groups: two logins that share a name are one person."""
+    found = {subject}
+    kind, _, name = subject.partition(":")
+    if kind == "token":  # token:ID (NAME)
+        id, _, given = name.partition(" (")
+        found.add(f"token:{id}")
+        name = given[:-1]
+    if name and name.partition(":")[0] not in LOGIN_KINDS:
+        found.add(name)
+    return frozenset(found)
+
+
+def login_of(subject: str) -> str:
+    """The one of these names that nobody else has: of a token its id."""
+    return subject.partition(" (")[0] if subject.startswith("token:") else subject
+
+
+def may_decide(approvers: Iterable[str], caller: LoggedCaller | None) -> bool:
+    """Without approvers whoever may send a signal may."""
+    approvers = list(approvers)
+    return not approvers or not names_of(caller).isdisjoint(approvers)
+
+
+def current_approvers(
+    step: SignalStep | None, computed: bytes | None, approval: ApprovalRequest | None, *, named: bool = False
+) -> list[str]:
+    """Who may decide a step by now; sealed for some tenants. Nobody in particular: whoever may send signals.
+
+    `kept`: `Attempt.approvers`; computed ones are not known of what has waited since feature level 1. `named`: only
+    those whom the workflow names."""
+    approvers = _texts(computed) if computed is not None else list((step.approvers if step else None) or ())
+    if approvers and approval is not None:
+        approvers += [*approval.deputies, *(() if named else approval.delegates)]
+    return approvers
+
+
+def has_delegated(approval: ApprovalRequest | None, login: str) -> bool:
+    """Has this person handed a question on, and not got it back?"""
+    names, is_delegated = names_of_login(login), False
+    for activity in approval.talk if approval is not None else ():
+        if activity.kind == DELEGATED:
+            is_delegated = activity.to not in names and (
+                is_delegated or not names.isdisjoint(names_of_login(activity.by))
+            )
+    return is_delegated
+
+
+def with_decider(value: bytes, by: str) -> bytes:
+    """An encoded decision, or result of an approval, with the login that it is of. What stood there is a claim. Raises
+    ReferenceInvalid."""
+    fields = fields_of(value)
+    if fields is None:
+        return value
+    by_name = dict(fields)
+    claimed, login = by_name.pop(_BY, None), codec.encode(by)
+    by_name.pop(_CLAIMED, None)
+    by_name[_BY] = login
+    if claimed not in (None, login, _NIL):
+        by_name[_CLAIMED] = claimed
+    return object_of(list(by_name.items()))
+
+
+def format_names(names: Sequence[str]) -> str:
+    """Signals or approvers, for people."""
+    more = len(names) - names_shown_max
+    return ", ".join(names[:names_shown_max]) + (f" and {more} more" if more > 0 else "")
+
+
+# ---- what waits ------------------------------------------------------------------------------------------------
+
+
+WaitingAttemptKey = tuple[int, tuple[int, ...], int]
+"""Segment, loop path and number of an attempt: the number grows when it begins to wait."""
+
+
+def waiting_for(x: Execution, name: str) -> Iterator[tuple[Scope, Attempt]]:
+    """Steps that wait for this signal now, in the order in which they get it."""
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if attempt.stage == Stage.SIGNAL and attempt.name == name:
+                yield scope, attempt
+
+
+def waiting_attempt_key(scope: Scope, attempt: Attempt) -> WaitingAttemptKey:
+    """Names an attempt while it waits."""
+    return attempt.segment, scope.path, attempt.number
+
+
+def awaited_now(x: Execution) -> set[str]:
+    """Names of the signals that steps of an execution wait for now."""
+    return {
+        attempt.name or ""
+        for scope in scopes_of(x)
+        for attempt in scope.attempts.values()
+        if attempt.stage == Stage.SIGNAL
+    }
+
+
+def has_ended_round(x: Execution, program: Program, segment: int, name: str | None = None) -> bool:
+    """Return whether a round of this approval step has ended, by a decision, a timeout or a failure.
+
+    A round is one wait of the step: for one iteration of a loop, or again after a retry. With `name`, only rounds that
+    waited for that signal count. The result is False for any other type of step.
+    """
+    signals = {approval.signal for approval in x.closed or () if approval.segment == segment}
+    if signals:
+        return name is None or name in signals
+    return program.plan.step_ids[program.segments[segment].steps[0]] in (x.evicted_approvals or ())
+
+
+def loop_contains(program: Program, outer: int, segment: int) -> bool:
+    """Is a segment inside the loop that this outer one is, however deep?"""
+    body = program.scope_of[segment]
+    while body:
+        loop = program.loop_of[body]
+        if loop == outer:
+            return True
+        body = program.scope_of[loop]
+    return False
+
+
+def may_still_wait(x: Execution, program: Program, segment: int, *, is_repeated: bool = False) -> bool:
+    """May a segment yet come to wait: one that does not wait now, and has not waited? `is_repeated`: one that waited
+    may do so again, as the rounds of a `while_loop`."""
+    if x.ending:
+        return False
+    body = program.scope_of[segment]
+    for scope in scopes_of(x):
+        if scope.body == body and may_still_wait_in(scope, program, segment, is_repeated=is_repeated):
+            return True
+    if not body:
+        return False
+    loop = program.loop_of[body]
+    step = program.segments[loop].steps[0]
+    return may_still_wait(x, program, loop, is_repeated=program.plan.step_types[step] == "while_loop")
+
+
+def may_still_wait_in(scope: Scope, program: Program, segment: int, *, is_repeated: bool = False) -> bool:
+    """The same for one of the scopes that it runs in."""
+    if scope.failed is not None:
+        return False
+    phase = scope.phases[program.local[segment]] & PHASE_MASK
+    if phase == SegmentPhase.OPEN:
+        return _may_wait_again(scope.attempts[segment], is_repeated)
+    return phase == SegmentPhase.UNRESOLVED
+
+
+def _may_wait_again(attempt: Attempt, is_repeated: bool) -> bool:
+    if attempt.loop is not None:
+        return is_repeated or attempt.loop.started < len(attempt.loop.items)
+    if attempt.stage == Stage.SIGNAL:
+        return False
+    return is_repeated or attempt.resume is None

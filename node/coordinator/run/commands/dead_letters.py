@@ -1,0 +1,123 @@
+"""Dead letters: steps that failed for good, and what people decide about them."""
+
+from __future__ import annotations
+
+from node.coordinator.run.retries.loop_progress import LOOP_HAS_WRITTEN
+from node.coordinator.run.retries.revival import loop_has_written
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.effects import CommandRefused, CommandResponse
+from node.coordinator.state.executions.deadletters import letter_id
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution, Scope, scope_at
+from node.values.references import is_object
+
+
+class RedriveDeadLettersCommand(Command, frozen=True, tag=40):
+    """Try the steps of these dead letters again. `edited`, for one letter: the value that the step gets."""
+
+    numbers: list[int]
+    edited: bytes | None = None
+
+    def apply(self, t: Transition) -> CommandResponse:
+        handled: list[int] = []
+        for number in self.numbers:
+            found = _find_step(t, number)
+            if found is None:
+                continue
+            x, program, scope, attempt = found
+            if self.edited is not None:
+                unknown = t.state.payloads.reference_problem(x.tenant, self.edited)
+                if unknown:
+                    return CommandRefused("payload_unknown", unknown)
+                source = program.editable_input_source(attempt.segment)
+                if source == -1 and not is_object(found[2].item):
+                    source = "the item of its loop is too big to be kept with the execution"
+                if loop_has_written(t.state, x, program, scope, attempt.segment):
+                    source = LOOP_HAS_WRITTEN
+                if type(source) is str:
+                    return CommandRefused(
+                        "conflict", f"the input of {letter_id(number)} cannot be edited: {source}"
+                    )
+            t.touch(x, RedriveDeadLettersCommand([number], self.edited))
+            t.redrive_dead_letter(*found, self.edited)
+            handled.append(number)
+        if not handled and len(self.numbers) == 1:
+            return _not_found(self.numbers[0])
+        return handled
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("redriveDeadLetters", _format_ids(self.numbers))
+
+
+class PurgeDeadLettersCommand(Command, frozen=True, tag=41):
+    """The steps of these dead letters fail after all, but for those that are held."""
+
+    numbers: list[int]
+
+    def apply(self, t: Transition) -> CommandResponse:
+        handled: list[int] = []
+        for number in self.numbers:
+            found = _find_step(t, number)
+            if found is None:
+                continue
+            if not t.state.holds.of_execution(found[0]):
+                t.touch(found[0], PurgeDeadLettersCommand([number]))
+                t.purge_dead_letter(*found)
+                handled.append(number)
+            elif len(self.numbers) == 1:
+                text = f"{letter_id(number)} is not purged: its execution is under a hold"
+                return CommandRefused("conflict", f"{text}; redrive or resolve it, or have the hold released")
+        if not handled and len(self.numbers) == 1:
+            return _not_found(self.numbers[0])
+        return handled
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("purgeDeadLetters", _format_ids(self.numbers))
+
+
+class ResolveDeadLetterCommand(Command, frozen=True, tag=42):
+    """A value takes the place of the result that the step of this dead letter does not have."""
+
+    number: int
+    value: bytes
+
+    def apply(self, t: Transition) -> CommandResponse:
+        found = _find_step(t, self.number)
+        if found is None:
+            return _not_found(self.number)
+        x, program, scope, attempt = found
+        reason = program.cannot_resolve(attempt.segment, scope.outputs)
+        if reason is not None:
+            return CommandRefused(
+                "conflict", f"{letter_id(self.number)} cannot be resolved by a value: {reason}"
+            )
+        unknown = t.state.payloads.reference_problem(found[0].tenant, self.value)
+        if unknown:
+            return CommandRefused("payload_unknown", unknown)
+        t.touch(x, self)
+        t.resolve_dead_letter(*found, self.value)
+        return [self.number]
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("resolveDeadLetter", letter_id(self.number))
+
+
+def _find_step(t: Transition, number: int) -> tuple[Execution, Program, Scope, Attempt] | None:
+    """The step that waits as this letter; None if it waits no more."""
+    letter = t.state.deadletters.letters.get(number)
+    if letter is None:
+        return None
+    x = t.state.executions[letter.execution_id]
+    program = t.state.definitions[x.plan].program
+    scope = scope_at(x, program, letter.segment, letter.path)
+    assert scope is not None, "letters and waiting steps are one to one"
+    return x, program, scope, scope.attempts[letter.segment]
+
+
+def _not_found(number: int) -> CommandRefused:
+    return CommandRefused("not_found", f"no dead letter {letter_id(number)} waits (any more)")
+
+
+def _format_ids(numbers: list[int]) -> str:
+    return " ".join([letter_id(number) for number in numbers[:10]]) + (" …" if len(numbers) > 10 else "")

@@ -1,0 +1,62 @@
+"""Encoded values that the rule makes or knows by sight."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.coordinator.state.state import Execution
+from node.language import codec
+from node.language.messages import StepError
+from node.language.v2.value_previews import preview_value
+from node.values.encrypted_format import is_opaque
+
+NIL: Final = b"\xc0"
+RECEIVED: Final = b"\x81\xa7payload"
+"""The beginning of `{"payload": …}`: a signal's null payload is not the end of its wait."""
+WAIT_MAX_S: Final = 1e11
+"""Some 3,000 years: any wait that is meant."""
+_TEXT_CHARS_MAX: Final = 1024 * 1024
+_BRIEF_CHARS_MAX: Final = 200
+
+
+def truncate_error(error: StepError, chars_max: int = _TEXT_CHARS_MAX) -> StepError:
+    """To be encoded where the log is applied: a runner's text may be as long as the codec takes, and then nothing fits
+    beside it."""
+    texts = (error.code, error.message, error.node, error.type, error.item)
+    if sum([len(text) for text in texts if text]) <= chars_max:
+        return error
+    code, message, node, type, item = [text and text[:chars_max] for text in texts]
+    return replace(error, code=code, message=message, node=node, type=type, item=item)
+
+
+def item_text(encoded: bytes | None) -> str:
+    """The beginning of the item that a loop's body runs for; "" where it is to be read elsewhere, or only by others."""
+    if encoded is None or is_opaque(encoded):
+        return ""
+    try:
+        return preview_value(codec.decode(encoded)["item"])
+    except (codec.CodecError, KeyError, TypeError):
+        return ""
+
+
+def error_for_journal(x: Execution, error: StepError) -> StepError:
+    """For the journal, which has every failure and is written whole: the beginning, once long texts have filled it."""
+    size = len(error.code) + len(error.message) + len(error.node or "") + len(error.type) + len(error.item)
+    if x.error_chars + size > _TEXT_CHARS_MAX:
+        return truncate_error(error, _BRIEF_CHARS_MAX)
+    x.error_chars += size
+    return error
+
+
+def array_of(encoded: list[bytes]) -> bytes:
+    """A msgpack array of values that are encoded already."""
+    count = len(encoded)
+    if count < 16:
+        header = bytes((0x90 | count,))
+    elif count < 1 << 16:
+        header = b"\xdc" + count.to_bytes(2, "big")
+    else:
+        header = b"\xdd" + count.to_bytes(4, "big")
+    return header + b"".join(encoded)

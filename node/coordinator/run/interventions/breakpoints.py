@@ -1,0 +1,199 @@
+"""Steps that are held at breakpoints, and how they go on. From feature level 17 on.
+
+A runner reports that conditions hold before a step; whether one of these breakpoints has room is decided here. The task
+then runs again from its beginning, and is not held at that step or before it a second time, whatever try it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.lifecycle.limits import cancel_rate_reservation
+from node.coordinator.run.lifecycle.loops import restart_with_edit
+from node.coordinator.run.recordings.recorded_events import BreakpointEnded, LookupKind
+from node.coordinator.run.retries.retry_tracking import input_replaced
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.executions.breakpoints import BreakpointKey, BreakpointStop
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution, Scope, Stage, scope_at, scopes_of, times_migrated
+from node.language.messages import BREAKPOINT, TRY_BITS, Wait, try_number_of
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+BREAKPOINT_TIMER: Final = -5
+"""Segment of the timer at which a breakpoint ends; its `id` is that of the breakpoint, "/" and the tenant."""
+CONTINUED: Final = "step_continued"
+
+
+def timer_of(key: BreakpointKey, expires_at: float) -> TimerSet:
+    """At which a breakpoint ends."""
+    return TimerSet(TimerKey(f"{key[1]}/{key[0]}", BREAKPOINT_TIMER, (), 0), expires_at)
+
+
+def attempts_at_breakpoints(x: Execution) -> Iterator[tuple[Scope, Attempt, BreakpointStop]]:
+    """The attempts of an execution that are held."""
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if attempt.stop is not None and attempt.stop.by:
+                yield scope, attempt, attempt.stop
+
+
+def pausable_steps(program: Program, attempt: Attempt) -> tuple[int, ...]:
+    """Those of its task before which it may yet be held. One whose own wait is over has begun."""
+    steps = program.segments[attempt.segment].steps
+    first = int(attempt.resume is not None)
+    if attempt.stop is not None:
+        ids = [program.plan.step_ids[step] for step in steps]
+        if attempt.stop.step in ids:
+            first = max(first, ids.index(attempt.stop.step) + 1)
+    return steps[first:]
+
+
+def hit_breakpoint(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
+) -> None:
+    """Its runner has stopped before a step. The attempt is held there, or goes past it."""
+    x.times_stopped += 1  # a second report is stale, and the step is told the same try
+    fence = x.generation + x.loops_again + x.times_stopped + times_migrated(x)
+    attempt.number = (fence << TRY_BITS) + try_number_of(attempt.number)
+    step = program.plan.step_ids[wait.step]
+    found = t.read_external(
+        LookupKind.BREAKPOINT, _available_breakpoints, x, scope, attempt, step, wait.name or ""
+    )
+    attempt.stop = replace(attempt.stop or BreakpointStop(step), step=step)
+    if found is not None:
+        park_at_breakpoint(t, x, program, scope, attempt, step, tuple(found[0]), found[1])
+    elif x.paused is not None or x.is_migrating:
+        t.make_ready(x, program, scope, attempt)
+    else:  # with the slot and the moment of its rate that it has
+        attempt.since = t.now
+        t.enqueue_attempt(x, program, scope, attempt)
+
+
+def _available_breakpoints(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, step: str, named: str
+) -> tuple[list[str], float] | None:
+    rows, ids = t.state.breakpoints, named.split(" ")
+    found = {
+        id: row.expires_at
+        for id, row in rows.of_workflow(x.tenant, x.workflow_id)
+        if id in ids and row.step == step and rows.can_pause((x.tenant, id), x.id, t.now)
+    }
+    if not found:
+        return None
+    cancel_rate_reservation(t, x, scope, attempt)
+    return list(found), max(found.values())
+
+
+def park_at_breakpoint(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    step: str,
+    by: tuple[str, ...],
+    until: float,
+) -> None:
+    """It waits before this step for as long as one of these breakpoints is there: `until`, as things are."""
+    attempt.stop = replace(attempt.stop or BreakpointStop(step), step=step, by=by)
+    t.state.breakpoints.add_paused(x.tenant, by, x.id, (attempt.segment, scope.path))
+    t.park(x, scope, attempt, Stage.BREAKPOINT)
+    t.suspend_timeout(x)
+    text, steps = f"{BREAKPOINT} {by[0]}", ((program.plan.step_ids.index(step), step),)
+    waits = JournalEntry(
+        EntryKind.WAITING, t.now, attempt.segment, scope.path, text=text, number=until, steps=steps
+    )
+    t.add_journal_entry(x, program, scope, waits)
+
+
+def leave_breakpoints(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """A held attempt is so no longer, whatever becomes of it."""
+    assert attempt.stop is not None, "it is held"
+    t.state.breakpoints.remove_paused(x.tenant, attempt.stop.by, x.id, (attempt.segment, scope.path))
+    attempt.stop = replace(attempt.stop, by=())
+    t.resume_timeout(x)
+
+
+def continue_from_breakpoint(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    details: dict[str, Any],
+    *,
+    input: bytes | None = None,
+    result: bytes | None = None,
+) -> None:
+    """The held step runs: with another `input` and under a new generation of its key, as an edited dead letter does; or
+    `result` stands for it. That these are sound was checked. `about`: for the history."""
+    assert attempt.stop is not None, "it is held"
+    id = attempt.stop.by[0]
+    t.unpark(x, scope, attempt, fired=False)
+    step = attempt.stop.step
+    if input is not None:
+        attempt.generation += 1
+        attempt.is_unsure = False
+        attempt.heartbeat = None
+        input_replaced(x, program, attempt.segment, scope.path)
+        if attempt.segment in (scope.kept or ()) and step == program.first_steps[attempt.segment]:
+            restart_with_edit(t, x, program, scope, attempt.segment)
+        if isinstance(program.editable_input_source(attempt.segment), int):
+            t.drop_edit(x, attempt)
+            attempt.edited = input
+        else:
+            attempt.stop = replace(attempt.stop, inputs=attempt.stop.inputs | {step: input})
+    if result is not None:
+        attempt.stop = replace(attempt.stop, results=attempt.stop.results | {step: result})
+    for value in filter(None, (input, result)):
+        t.count_bytes(x, len(value))
+        t.retain_payloads(x, value)
+    given = {"edited": input is not None or None, "skipped": result is not None or None}
+    entry = operation_entry(t.now, CONTINUED, path=scope.path, step=step, breakpoint=id, **given, **details)
+    t.add_journal_entry(x, program, scope, entry)
+    t.make_ready(x, program, scope, attempt)
+
+
+def end_breakpoint(t: Transition, timer: str) -> None:
+    """Its timer has rung. If its time is over, what it alone holds goes on, and at the next ring its row goes: no
+    command writes to both a tenant and its executions."""
+    id, _, tenant = timer.partition("/")
+    rows, key = t.state.breakpoints, (tenant, id)
+    row = rows.get(key)
+    if row is None or row.expires_at > t.now:
+        return
+    paused = rows.paused_attempts.get(key)
+    if paused is None:
+        del rows[key]
+        return
+    t.fx.timers.append(timer_of(key, row.expires_at))
+    ended = "expired" if row.removed_by is None else "removed"
+    for x in sorted([t.state.executions[each] for each in paused], key=lambda x: x.number):
+        program = t.state.definitions[x.plan].program
+        for segment, path in sorted(paused[x.id]):
+            scope = scope_at(x, program, segment, path)
+            assert scope is not None, "the index has what is held"
+            event = BreakpointEnded(t.now, None, segment, path, id, ended, row.removed_by or "")
+            release_from_breakpoint(t, x, program, scope, scope.attempts[segment], event)
+
+
+def release_from_breakpoint(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, event: BreakpointEnded
+) -> None:
+    """One of the breakpoints that hold it has ended."""
+    assert attempt.stop is not None, "it is held"
+    t.touch(x, event)
+    others = tuple([id for id in attempt.stop.by if id != event.breakpoint])
+    if not others:
+        continue_from_breakpoint(t, x, program, scope, attempt, {"ended": event.ended, "by": event.by})
+        return
+    location = attempt.segment, scope.path
+    t.state.breakpoints.remove_paused(x.tenant, attempt.stop.by, x.id, location)
+    t.state.breakpoints.add_paused(x.tenant, others, x.id, location)
+    attempt.stop = replace(attempt.stop, by=others)

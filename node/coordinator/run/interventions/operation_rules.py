@@ -1,0 +1,248 @@
+"""What operators may do to one execution: which step can be skipped, and what a fork takes over."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import PHASE_MASK, Execution, SegmentPhase, Stage, scope_at
+from node.language.analysis.state_uses import StateUse, first_state_dependency, readers_of_inputs
+
+if TYPE_CHECKING:
+    from node.coordinator.run import commands as c
+
+OPERATIONS_KEPT_MAX: Final = 16
+"""Keys of operations that an execution remembers: repetitions come within seconds."""
+
+
+def is_repetition(x: Execution, key: str) -> bool:
+    """Was this operation carried out on it?"""
+    return key != "" and x.operations is not None and key in x.operations
+
+
+def remember_operation(x: Execution, key: str) -> None:
+    """It is carried out now."""
+    if key:
+        x.operations = [*(x.operations or ()), key][-OPERATIONS_KEPT_MAX:]
+
+
+def attribution_of(
+    command: c.Pause | c.Resume | c.Terminate | c.Revive | c.SkipStep | c.Fork,
+) -> dict[str, Any]:
+    """Who wanted it, and why: for the history."""
+    return {"by": command.by, "claimed_by": command.claimed_by, "reason": command.reason}
+
+
+def segment_of(program: Program, step: int) -> int:
+    """The segment that a step is in."""
+    return program.segment_of(step)
+
+
+def cannot_skip(x: Execution, program: Program, step: int, path: tuple[int, ...]) -> str | None:
+    """Why a step of a live execution cannot be skipped now; None if it can."""
+    name = program.plan.step_ids[step]
+    if x.ending:
+        return f"execution {x.id} is ending ({x.ending})"
+    segment = segment_of(program, step)
+    scope = scope_at(x, program, segment, path)
+    at = "".join(f"[{index}]" for index in path)
+    if scope is None:
+        return f"step {name} does not run under the loop path {list(path)}; give `path` as the step's view has it"
+    attempt = scope.attempts.get(segment)
+    if attempt is None:
+        phase = SegmentPhase(scope.phases[program.local[segment]] & PHASE_MASK)
+        state = (
+            "has not been reached" if phase == SegmentPhase.UNRESOLVED else f"is {phase.name.lower()} already"
+        )
+        return f"step {name}{at} {state}; only a step that waits or has failed is skipped"
+    if scope.failed is not None:
+        return f"the loop item of step {name}{at} has failed, and is ending"
+    if attempt.stage == Stage.LOOP:
+        return f"items of the loop {name}{at} run; skip steps inside it, with their path"
+    if attempt.stage == Stage.DEAD:
+        return f"step {name}{at} waits as a dead letter: resolve that"
+    if attempt.stop is not None and attempt.stop.by:
+        paused_step = attempt.stop.step
+        return (
+            None
+            if paused_step == name
+            else f"step {paused_step}{at} is held at a breakpoint, "
+            f"in one task with {name}: skip or continue {paused_step}"
+        )
+    return cannot_supply_result(program, segment, step, scope.outputs)
+
+
+def cannot_supply_result(program: Program, segment: int, step: int, outputs: dict[int, bytes]) -> str | None:
+    """Why no value may stand in for the result of this step; None if one may."""
+    name, last = program.plan.step_ids[step], program.last_steps[segment]
+    if step != program.segments[segment].steps[-1]:
+        return f"step {name} runs in one task with {last}, which comes after it: skip {last}, or fork"
+    why = program.cannot_resolve(segment, outputs)
+    return None if why is None else f"step {name} cannot be skipped: {why}"
+
+
+def build_fork(
+    origin: Execution,
+    program: Program,
+    step: str,
+    *,
+    id: str,
+    inputs: bytes | None,
+    results: dict[str, bytes],
+    state_uses: Sequence[StateUse] = (),
+    trace: str = "",
+) -> Execution | str:
+    """What a fork takes over: results of all that is before `step`; or why it cannot be."""
+    ids = program.plan.step_ids
+    if step not in ids:
+        return f"the workflow has no step {step!r}"
+    segment = segment_of(program, ids.index(step))
+    if program.scope_of[segment] != 0:
+        loop = ids[program.segments[program.loop_of[program.scope_of[segment]]].steps[0]]
+        return f"step {step} is inside the loop {loop}: fork from {loop}"
+    inherited = _inherited_segments(origin, program, segment)
+    if (
+        program.level == 1
+        and inherited
+        and any(s not in inherited and _is_settled(origin, program, s) for s in _root(program))
+    ):
+        return (
+            "at language level 1 steps share a state, which is kept for the point where the execution failed only: "
+            "fork from there, or from the first step"
+        )
+    if program.level == 1 and inherited and program.segments[segment].shared_state and origin.shared is None:
+        return "the shared state of the steps is not kept any more: fork from the first step"
+    needs_state = _needs_state(origin, program, inherited, state_uses, inputs not in (None, origin.context))
+    if isinstance(needs_state, str):
+        return needs_state
+    outputs = {
+        s: origin.outputs[s] for k in inherited for s in program.segments[k].steps if s in origin.outputs
+    }
+    for name, value in results.items():
+        if name not in ids or ids.index(name) not in outputs:
+            return f"step {name} is not before {step} with a result of its own: it cannot be given one"
+        outputs[ids.index(name)] = value
+    sources = {edge.index: edge.source_segment for edge in program.plan.edges}
+    chosen = [e for e in origin.chosen or () if (sources[e] if e >= 0 else ~e) in inherited]
+    phases = bytearray(len(origin.phases))
+    for k in inherited:
+        phases[program.local[k]] = origin.phases[program.local[k]]
+    taken = (EntryKind.DONE, EntryKind.SKIPPED, EntryKind.RESOLVED)
+    journal = [
+        e
+        for e in _restrict_entries(origin.journal, program, inherited)
+        if e.path == ()
+        and (
+            (e.kind in taken and e.segment in inherited)
+            or (e.kind == EntryKind.OPERATION and _skipped_segment(e, program) in inherited)
+        )
+    ]
+    return replace(
+        blank_fork(origin),
+        id=id,
+        phases=phases,
+        outputs=outputs,
+        context=inputs if inputs is not None else origin.context,
+        journal=journal,
+        shared=origin.shared if needs_state or (program.level == 1 and inherited) else None,
+        chosen=chosen or None,
+        trace=trace,
+        has_new_inputs=origin.has_new_inputs,
+    )
+
+
+def blank_fork(origin: Execution) -> Execution:
+    """What every fork has of its origin, whatever it keeps."""
+    return Execution(
+        body=0,
+        path=(),
+        phases=bytearray(),
+        unresolved=0,
+        joins={},
+        outputs={},
+        attempts={},
+        item=None,
+        id="",
+        number=0,
+        plan=origin.plan,
+        workflow_id=origin.workflow_id,
+        workflow_version=origin.workflow_version,
+        created_at=0.0,
+        context=origin.context,
+        priority=origin.priority,
+        tags=origin.tags,
+        tenant=origin.tenant,
+        journal=[],
+        timeout_s=origin.timeout_s,
+        origin=origin.id,
+        started_by=origin.started_by,
+        by_admin=origin.by_admin,
+    )
+
+
+def _restrict_entries(
+    journal: list[JournalEntry], program: Program, inherited: set[int]
+) -> Iterator[JournalEntry]:
+    """An entry from before a migration may be about steps of several segments: here, about those in `kept`."""
+    segments = {program.plan.step_ids[step]: k for k in inherited for step in program.segments[k].steps}
+    for entry in journal:
+        if entry.steps is None:
+            yield entry
+        elif steps := tuple([each for each in entry.steps if each[1] in segments]):
+            yield replace(entry, segment=segments[steps[-1][1]], steps=steps)
+
+
+def _needs_state(
+    origin: Execution, program: Program, inherited: set[int], uses: Sequence[StateUse], has_other_inputs: bool
+) -> bool | str:
+    """Whether a fork at level 2 takes the shared state of its origin; or why that is needed and will not do."""
+    ids = program.plan.step_ids
+    segments = {step: segment for segment in program.segments for step in segment.steps}
+    ran = {step for step in origin.outputs if _is_settled(origin, program, segments[step].index)}
+    before = [use for use in uses if segments[use.step].index in inherited and use.step in ran]
+    again = [use for use in uses if segments[use.step].index not in inherited]
+    carried = first_state_dependency(before, again)
+    if carried is None:
+        return False
+    writer = ids[carried.writer]
+    need = f"step {ids[carried.reader]} reads {carried.name} as step {writer} has left it"
+    if origin.shared is None or any(use.changes and use.step in ran for use in again):
+        stored_for = "the point where an execution stands or has failed"
+        return f"{need}, and shared state is kept only for {stored_for}: fork from {writer}"
+    stale = [step for step in readers_of_inputs(before, again) if segments[step].shared_state]
+    if has_other_inputs and stale:
+        why = f"step {ids[stale[0]]} reads inputs as context, which that state has as they were"
+        return f"{need}, and {why}: fork from {writer}"
+    return True
+
+
+def _skipped_segment(entry: JournalEntry, program: Program) -> int:
+    """The segment of the step that an operator skipped; -1 for other operations."""
+    about = operation_of(entry)
+    if about["event"] != "step_skipped":
+        return -1
+    return segment_of(program, program.plan.step_ids.index(about["step"]))
+
+
+def _root(program: Program) -> list[int]:
+    return [segment for segment, body in enumerate(program.scope_of) if body == 0]
+
+
+def _is_settled(x: Execution, program: Program, segment: int) -> bool:
+    return x.phases[program.local[segment]] & PHASE_MASK in (SegmentPhase.DONE, SegmentPhase.SKIPPED)
+
+
+def _inherited_segments(x: Execution, program: Program, segment: int) -> set[int]:
+    """Segments of the root that are settled, and follow neither this one nor one that is not settled."""
+    again = {segment, *(s for s in _root(program) if not _is_settled(x, program, s))}
+    stack = list(again)
+    while stack:
+        for edge in program.edges_out[stack.pop()]:
+            if edge.target not in again:
+                again.add(edge.target)
+                stack.append(edge.target)
+    return {s for s in _root(program) if s not in again}

@@ -1,0 +1,222 @@
+"""What operators do to a live execution, and what holds back an attempt that was not handed out."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.coordinator.run.recordings.recorded_events import BreakerReleased, LookupKind
+from node.coordinator.run.retries.retry_tracking import resolved_by_person
+from node.coordinator.state.effects import ReadyAttempt, TimerKey, TimerSet
+from node.coordinator.state.executions import deadletters as dl
+from node.coordinator.state.executions.active_time import update_stopwatch
+from node.coordinator.state.executions.approval_request import DECIDED, ENDED
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
+from node.coordinator.state.state import (
+    Attempt,
+    Execution,
+    PauseInfo,
+    Scope,
+    SegmentPhase,
+    Stage,
+    decrement_count,
+    scope_at,
+    scopes_of,
+)
+from node.language.messages import StepError
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+
+def pause(t: Transition, x: Execution, program: Program, paused: PauseInfo) -> None:
+    """From here on nothing of it is handed out."""
+    x.paused = paused
+    pause_ready_attempts(t, x, program)
+
+
+def pause_ready_attempts(t: Transition, x: Execution, program: Program) -> None:
+    """What is ready is held: at once, or when the leader says that it was not handed out (Held)."""
+    update_stopwatch(x, t.now)
+    for scope in scopes_of(x):
+        for segment, attempt in scope.attempts.items():
+            if attempt.stage not in (Stage.ACTIVE, Stage.QUEUED):
+                continue
+            t.fx.held.append((x.id, segment, scope.path, attempt.number))
+            if attempt.stage == Stage.QUEUED:
+                decrement_count(t.state.queued, program.queues[segment])
+                attempt.stage = Stage.HELD
+                t.mark_slot_changed(x, scope, segment)
+                attempt.since = t.now
+                attempt.number += 1
+
+
+def return_undispatched(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
+) -> None:
+    """The active attempt was not handed out."""
+    if x.ending or t.is_doomed(x, program, scope):
+        t.withdraw(x, program, scope, attempt)
+    elif x.paused is None and not x.is_migrating:
+        t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
+    else:
+        t.leave_active(x, program, attempt)
+        attempt.stage = Stage.HELD
+        t.mark_slot_changed(x, scope, attempt.segment)
+        attempt.since = t.now
+        attempt.number += 1
+        x.parked += 1
+
+
+def park_at_breaker(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, breaker: str
+) -> None:
+    """The active attempt was not handed out: a breaker holds it. That is no failure of it."""
+    is_paused = x.paused is not None or x.is_migrating
+    is_open = t.read_external(LookupKind.BREAKER, _open_breaker, x, scope, attempt, breaker)
+    if x.ending or is_paused or t.is_doomed(x, program, scope) or is_open is None:
+        t.return_undispatched(x, program, scope, attempt)
+        return
+    t.leave_active(x, program, attempt)
+    attempt.number += 1
+    attempt.name = breaker
+    t.park(x, scope, attempt, Stage.BREAKER)
+    t.state.breakers.park(breaker, (x.number, attempt.segment, scope.path, x.id))
+    destination, reason = is_open
+    entry = operation_entry(
+        t.now,
+        "step_held_by_breaker",
+        path=scope.path,
+        step=program.last_steps[attempt.segment],
+        breaker=breaker,
+        destination=destination,
+        reason=reason,
+    )
+    t.add_journal_entry(x, program, scope, entry)
+
+
+def _open_breaker(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, id: str
+) -> tuple[str, str] | None:
+    breakers = t.state.breakers
+    return (breakers.rows[id].destination, breakers.rows[id].reason) if breakers.is_blocking(id) else None
+
+
+def release_from_breaker(t: Transition, breaker: str, count: int) -> None:
+    """So many of what it holds are ready again, the oldest executions first."""
+    for _, segment, path, id in t.state.breakers.parked.get(breaker, [])[:count]:
+        x = t.state.executions.get(id)
+        if x is None:
+            continue  # ended by what went on before it
+        program = t.state.definitions[x.plan].program
+        scope = scope_at(x, program, segment, path)
+        attempt = scope.attempts.get(segment) if scope is not None else None
+        if scope is None or attempt is None or attempt.stage != Stage.BREAKER or attempt.name != breaker:
+            continue
+        release_blocked_attempt(t, x, program, scope, attempt)
+
+
+def release_blocked_attempt(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt
+) -> None:
+    """An attempt that a breaker holds."""
+    t.touch(x, BreakerReleased(t.now, None, attempt.segment, scope.path))
+    t.unpark(x, scope, attempt, fired=True)
+    t.make_ready(x, program, scope, attempt)
+
+
+def unpause(t: Transition, x: Execution, program: Program) -> None:
+    """What was held is ready, and so are the steps that the execution was paused at."""
+    x.paused = None
+    for letter in list(t.state.deadletters.of_execution(x.id)):
+        if letter.kind == dl.PAUSE:
+            scope = scope_at(x, program, letter.segment, letter.path)
+            assert scope is not None, "letters and waiting steps are one to one"
+            t.redrive_dead_letter(x, program, scope, scope.attempts[letter.segment], None)
+    resume_paused_attempts(t, x, program)
+
+
+def resume_paused_attempts(t: Transition, x: Execution, program: Program) -> None:
+    """What was held is ready, unless something else holds it."""
+    for scope in list(scopes_of(x)):
+        for attempt in list(scope.attempts.values()):
+            if attempt.stage == Stage.HELD:
+                x.parked -= 1
+                if t.state.level >= ANALYTICS_LEVEL:
+                    attempt.note_wait(t.now)
+                t.make_ready(x, program, scope, attempt)
+
+
+def terminate(t: Transition, x: Execution, program: Program, error: StepError) -> None:
+    """Terminal now. Whatever runs is to be stopped, and what it reports finds nothing. The journal gets one entry,
+    however much was open."""
+    children: list[str] = []
+    x.ending = "terminated"
+    for scope in scopes_of(x):
+        for segment, attempt in scope.attempts.items():
+            stage = attempt.stage
+            if stage in (Stage.ACTIVE, Stage.QUEUED):
+                t.fx.cancels.append((x.id, segment, scope.path, attempt.number))
+                if program.writes[segment]:
+                    counts = t.state.granted if stage == Stage.ACTIVE else t.state.queued
+                    decrement_count(counts, program.queues[segment])
+                if stage == Stage.ACTIVE:
+                    t.note_error(x, program, scope, attempt, None)
+            elif attempt.due:
+                key = TimerKey(x.id, segment, scope.path, attempt.number)
+                t.fx.timers_cleared.append(TimerSet(key, attempt.due, attempt.wall))
+            if stage == Stage.SIGNAL:
+                t.close_approval(x, program, scope, attempt, ENDED)
+            if stage == Stage.BREAKER and attempt.name is not None:
+                t.state.breakers.unpark(attempt.name, (x.number, segment, scope.path, x.id))
+            if stage == Stage.BREAKPOINT:
+                t.leave_breakpoints(x, scope, attempt)
+            if stage == Stage.CHILD and attempt.name is not None:
+                children.append(attempt.name)
+            t.mark_slot_changed(x, scope, segment)
+    t.leave_gate(x)
+    x.error = error
+    x.attempts = {}
+    x.active = x.parked = 0
+    t.finish(x, "terminated")
+    for child_id in children:
+        child = t.state.executions.get(child_id)
+        if child is not None and child.parent is not None and child.parent.on_cancel == "cancel":
+            t.touch(child)
+            text = f"terminated: execution {x.id}, which started it, was terminated"
+            ended = StepError(
+                "erased" if error.code == "erased" else "terminated", text, None, retryable=False
+            )
+            t.terminate(child, t.state.definitions[child.plan].program, ended)
+
+
+def supply_result(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
+) -> None:
+    """A value stands in for the outcome of an attempt that does not run; that this is sound was checked."""
+    segment = attempt.segment
+    child_id = attempt.name if attempt.stage == Stage.CHILD else None
+    if attempt.stage in (Stage.ACTIVE, Stage.QUEUED):
+        t.fx.cancels.append((x.id, segment, scope.path, attempt.number))
+    if attempt.stage == Stage.ACTIVE:
+        t.leave_active(x, program, attempt)
+    else:
+        if attempt.stage == Stage.QUEUED:
+            decrement_count(t.state.queued, program.queues[segment])
+        if attempt.stage == Stage.SIGNAL:
+            t.close_approval(x, program, scope, attempt, DECIDED, value)
+        t.unpark(x, scope, attempt, fired=False)
+    t.drop_resume(x, attempt)
+    t.drop_edit(x, attempt)
+    step = program.segments[segment].steps[-1]
+    t.count_bytes(x, len(value) - len(scope.outputs.get(step, b"")))
+    t.retain_payloads(x, value)
+    scope.outputs[step] = value
+    resolved_by_person(x, program, segment, scope.path)
+    t.close(x, program, scope, segment, SegmentPhase.DONE)
+    t.propagate_resolution(x, program, scope, segment, (), by_default=True)
+    if scope.unresolved == 0:
+        t.scope_done(x, program, scope)
+    if child_id is not None:
+        t.abandon_or_cancel_child(child_id)

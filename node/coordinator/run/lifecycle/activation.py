@@ -1,0 +1,268 @@
+"""Executions and steps begin: accepted or brought back, opened, ready, granted."""
+
+from __future__ import annotations
+
+from sys import intern
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from node.coordinator.run.interventions.fork_state import has_saved_items, open_inherited
+from node.coordinator.run.lifecycle.admission import LATE_TIMER
+from node.coordinator.run.lifecycle.classification import adjust_key_row_users
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.retries.in_doubt_writes import in_doubt_write
+from node.coordinator.state.effects import ReadyAttempt, TimerKey, TimerSet
+from node.coordinator.state.executions.enum_constants import (
+    KIND_ACCEPTED,
+    KIND_SCHEDULED,
+    PHASE_OPEN,
+    STAGE_ACTIVE,
+    STAGE_QUEUED,
+)
+from node.coordinator.state.executions.journal import JournalEntry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.state import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    ParentAttempt,
+    Scope,
+    Stage,
+    StoredDefinition,
+    decrement_count,
+    held_bytes,
+    steps_left,
+    values_of,
+)
+from node.language.messages import TRY_BITS
+from node.values.policy_keys import compute_keys_or_shared
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+
+def accept(
+    t: Transition,
+    id: str,
+    definition: StoredDefinition,
+    *,
+    workflow_id: str,
+    version: int | None,
+    context: bytes | None,
+    priority: int,
+    tags: dict[str, str],
+    tenant: str,
+    timeout_s: float,
+    parent: ParentAttempt | None = None,
+    depth: int = 0,
+    keys: list[str] | None = None,
+    trace: str = "",
+    starter: TriggerOrigin | None = None,
+    is_recorded_later: bool = False,
+) -> Execution:
+    """A new execution. It does nothing before `begin`. `keys`: of its policies, where they were computed elsewhere.
+    `is_recorded_later`: the caller begins its recording."""
+    state = t.state
+    definition.references += 1
+    state.accepted += 1
+    size = definition.program.scope_size[0]
+    x = Execution(
+        body=0,
+        path=(),
+        phases=bytearray(size),
+        unresolved=size,
+        joins={},
+        outputs={},
+        attempts={},
+        item=None,
+        id=id,
+        number=state.accepted,
+        plan=definition.plan.hash,
+        workflow_id=intern(workflow_id),  # one text for all executions
+        workflow_version=version,
+        created_at=t.now,
+        context=context,
+        priority=priority,
+        tags=tags,
+        tenant=intern(tenant),
+        journal=[JournalEntry(KIND_ACCEPTED, t.now, text=parent.id if parent is not None else None)],
+        timeout_s=timeout_s,
+        parent=parent,
+        depth=depth,
+        trace=trace,
+        starter=starter,
+        has_retry_state=state.level >= LEVEL_0_23,
+        is_timed=state.level >= LEVEL_0_23,
+    )
+    if definition.program.keys:
+        if keys is None:
+            keys = compute_keys_or_shared(definition.program.keys, context, tenant, id, level=state.level)
+        x.keys = keys
+    state.executions[x.id] = x
+    state.count_live(tenant, 1, 0)
+    if starter is not None:
+        state.add_trigger_run(x)
+        if starter.late:
+            x.late_at = starter.late
+            t.fx.timers.append(TimerSet(TimerKey(x.id, LATE_TIMER, (), 0), x.late_at, True))
+    t.watch_slots(x)
+    state.changed[x.number] = x
+    t.fx.touched.append(x)
+    if not is_recorded_later:
+        t.begin_recording(x)
+    if context is not None:
+        t.count_bytes(x, len(context))
+        t.retain_payloads(x, context)
+    if starter is None:  # else its time begins when it is let in
+        t.start_timeout(x)
+    return x
+
+
+def start_timeout(t: Transition, x: Execution) -> None:
+    """The time that it may take is counted from this moment."""
+    if x.timeout_s > 0:
+        x.deadline = t.now + x.timeout_s
+        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
+def suspend_timeout(t: Transition, x: Execution) -> None:
+    """That time stands still while a step waits for a person: as a dead letter, at a breakpoint."""
+    if x.deadline:
+        t.fx.timers_cleared.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+        x.deadline_left = max(x.deadline - t.now, 1e-3)
+        x.deadline = 0.0
+
+
+def resume_timeout(t: Transition, x: Execution) -> None:
+    """Such a wait is over: the time goes on, unless there is another."""
+    state = t.state
+    if x.deadline_left and not (
+        x.ending or state.deadletters.has_any(x.id) or x.id in state.breakpoints.paused_counts
+    ):
+        x.deadline = t.now + x.deadline_left
+        x.deadline_left = 0.0
+        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
+def make_live(t: Transition, x: Execution, definition: StoredDefinition) -> None:
+    """An execution from a record becomes live, as the newest one. It does nothing before `reopen`, or `begin`."""
+    state = t.state
+    state.accepted += 1
+    x.number = state.accepted
+    x.status = x.ending = ""
+    x.finished_at = x.deadline = x.deadline_left = 0.0
+    x.error = x.paused = x.scopes = x.payloads = x.stopwatch = None
+    x.active = x.parked = 0
+    x.is_migrating = x.stopped_by_parent = False
+    x.attempts = {}
+    x.joins = {}
+    definition.references += 1
+    if x.keys is None and definition.program.keys:
+        x.keys = compute_keys_or_shared(definition.program.keys, x.context, x.tenant, x.id, level=state.level)
+    state.executions[x.id] = x
+    state.count_live(x.tenant, 1, 0)
+    state.add_trigger_run(x)
+    t.touch(x)
+    adjust_key_row_users(t, x, 1)
+    size, x.held = held_bytes(x), 0
+    t.count_bytes(x, size)
+    for value in values_of(x):
+        t.retain_payloads(x, value)
+
+
+def open_roots(t: Transition, x: Execution, program: Program) -> None:
+    """Open the root scope of an execution that may begin."""
+    if x.brought is not None or ((x.generation or x.origin) and t.state.level >= LEVEL_0_23):
+        t.reopen(x, program, x)
+        return
+    for segment in program.roots[0]:
+        t.open_segment(x, program, x, segment)
+
+
+def open_segment(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
+    """It is reached: its first attempt."""
+    local = program.local[segment]
+    scope.phases[local] = (scope.phases[local] & ~PHASE_MASK) | PHASE_OPEN
+    attempt = Attempt(segment, 1 + ((x.generation + x.loops_again + x.times_stopped) << TRY_BITS))
+    if scope.doubts and t.state.level >= 10 and not x.has_retry_state:
+        attempt.is_unsure = segment in scope.doubts
+    if x.retry_state is not None and in_doubt_write(x, program, scope, segment) is not None:
+        attempt.is_unsure = True
+    scope.attempts[segment] = attempt
+    scheduled = JournalEntry(KIND_SCHEDULED, t.now, segment, scope.path, 1)
+    if x.migrated is not None:
+        attempt.number += x.migrated.times << TRY_BITS
+        scheduled = replace(scheduled, steps=steps_left(x, program, scope, segment))
+    if scope.brought and segment in scope.brought:
+        open_inherited(t, x, program, scope, attempt)
+        return
+    if scope.body:
+        t.add_journal_entry(x, program, scope, scheduled)
+    else:  # the usual case, without a call
+        x.journal.append(scheduled)
+    t.make_ready(x, program, scope, attempt)
+
+
+def make_ready(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """The attempt may be handed out. For a write this *is* the record that it may have run."""
+    attempt.since = t.now
+    if scope.kept:
+        t.restore_outcome(scope, attempt)
+    if x.paused is not None or x.is_migrating:
+        attempt.stage = Stage.HELD
+        t.mark_slot_changed(x, scope, attempt.segment)
+        x.parked += 1
+        return
+    if program.slots[attempt.segment] is not None and not t.read_external(
+        LookupKind.SLOT, _has_slot, x, scope, attempt
+    ):
+        t.park(x, scope, attempt, Stage.SLOT)
+        return
+    if program.rates[attempt.segment] is None or t.reserve_rate(x, program, scope, attempt):
+        t.enqueue_attempt(x, program, scope, attempt)
+
+
+def _has_slot(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    return t.state.slots.holds(x, attempt.segment, scope.path) or None
+
+
+def make_ready_again(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Under a new number: reports of the one before are stale."""
+    attempt.number += 1
+    t.make_ready(x, program, scope, attempt)
+
+
+def enqueue_attempt(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Nothing but workers is waited for."""
+    if scope.kept and has_saved_items(scope, attempt):
+        attempt.due = t.now
+        t.park(x, scope, attempt, Stage.TIMER)
+        return
+    if program.writes[attempt.segment]:
+        queue = program.queues[attempt.segment]
+        granted = t.state.granted.get(queue, 0)
+        is_full = granted >= t.state.limits.write_window or queue in t.state.queued or None
+        if (is_full or t.answers) and t.record_lookup(LookupKind.WINDOW, is_full, x, scope, attempt):
+            attempt.stage = STAGE_QUEUED
+            x.parked += 1
+            t.state.queued[queue] = t.state.queued.get(queue, 0) + 1
+            t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
+            return
+        t.state.granted[queue] = granted + 1
+    attempt.stage = STAGE_ACTIVE
+    x.active += 1
+    t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))
+
+
+def grant(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """A write above the window may be dispatched now."""
+    queue = program.queues[attempt.segment]
+    x.parked -= 1
+    decrement_count(t.state.queued, queue)
+    x.active += 1
+    t.state.granted[queue] = t.state.granted.get(queue, 0) + 1
+    attempt.stage = STAGE_ACTIVE
+    t.fx.ready.append(ReadyAttempt(x, scope, attempt, attempt.number, program))

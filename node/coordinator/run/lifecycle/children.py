@@ -1,0 +1,450 @@
+"""Executions that a step starts, and waits for."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.coordinator.run.encoded_values import NIL, truncate_error
+from node.coordinator.run.lifecycle.classification import (
+    classification_for_start,
+    create_key_row,
+    key_row_of,
+    why_child_key_invalid,
+)
+from node.coordinator.run.recordings.recorded_events import ChildEnded, LookupKind, WaitRefusal
+from node.coordinator.run.releases.canary_counts import enrol_in_release
+from node.coordinator.run.retries.retry_tracking import child_link, retry_state_of
+from node.coordinator.state.effects import EndedChild
+from node.coordinator.state.executions.active_time import active_us, own_active_us, parent_active_us
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, format_step_error
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import ChildLink, place_key
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.resources.workflows import LABELS_LEVEL, NO_DRAW, draw_of, resolve
+from node.coordinator.state.state import (
+    Attempt,
+    Execution,
+    ParentAttempt,
+    Scope,
+    Stage,
+    StoredDefinition,
+    has_next_step,
+    scope_at,
+    scopes_of,
+)
+from node.language import codec
+from node.language.messages import SegmentResult, StepError, Wait
+from node.telemetry.trace_ids import execution_span, with_parent_span
+from node.tenants import key_of
+from node.values.classified_format import attach_key_row
+from node.values.classified_inputs import CLASSIFICATION_NEEDED
+from node.values.encrypted_format import ENCRYPTED_MARKER, blank_opaque_values, is_opaque
+from node.values.policy_keys import KEYS_NEEDED, ROUTING_KEY_PREFIX, compute_routing_key
+from node.values.references import fields_of
+from thaiyyal.api.workflows.names import VersionPin, split_name
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+_INPUTS: Final = b"\xa6inputs"
+_FINAL_OUTPUT: Final = b"\xacfinal_output"
+_STOPPED: Final = SegmentResult({}, (), None, {}, StepError("cancelled", "the child has ended", None))
+
+
+def start_child(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, wait: Wait
+) -> bool:
+    """Start the execution that a step requests, or continue the one that an earlier attempt started.
+
+    Returns True if the step now waits for that execution.
+    """
+    response = t.read_external(LookupKind.CHILD, _accept_child, x, scope, attempt, wait)
+    if isinstance(response, bytes):
+        t.resume(x, program, scope, attempt, response)
+        return False
+    if not isinstance(response, str):
+        t.refuse_wait(x, program, scope, attempt, wait, *response)
+        return False
+    attempt.name = response
+    attempt.due = 0.0
+    if t.state.level >= LEVEL_0_23:
+        _link_child(t, x, program, scope, attempt, response)
+    t.park_with_timeout(x, scope, attempt, Stage.CHILD)
+    outcome = t.read_external(LookupKind.CHILD_END, _begin_child, x, scope, attempt)
+    if outcome is not None:
+        resume_with_child_outcome(t, x, program, scope, attempt, outcome)
+    return outcome is None
+
+
+def _link_child(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, child_id: str
+) -> None:
+    segment = attempt.segment
+    link = child_link(x, program, segment, scope.path)
+    if link is not None and link.execution_id == child_id:
+        link.may_be_in_doubt = True
+    else:
+        step = program.first_steps[segment]
+        has_effects = not t.read_external(
+            LookupKind.CHILD_WITHOUT_EFFECTS, _child_has_no_effects, x, scope, attempt
+        )
+        link = ChildLink(step, scope.path, child_id, has_effects=has_effects)
+        retry_state_of(x).children[place_key(step, scope.path)] = link
+    # This entry makes a failed iteration be stored, and tells a migration that the step has started.
+    scope.doubts = scope.doubts or {}
+    scope.doubts[segment] = ""
+
+
+def _child_has_no_effects(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    child = t.state.executions[attempt.name or ""]
+    return not any(t.state.definitions[child.plan].program.has_effects) or None
+
+
+def _accept_child(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, wait: Wait
+) -> str | bytes | WaitRefusal:
+    state = t.state
+    limits = state.limits
+    try:
+        request = _child_request(wait, state.level)
+    except (codec.CodecError, ValueError) as error:
+        return "result_invalid", f"child: {error}", False
+    workflow_id, pin, context, on_cancel, given, encrypted_with = request
+    workflow = state.workflows.get(key_of(x.tenant, workflow_id))
+    release = workflow.release_of(pin) if workflow is not None else None
+    drawn_by = (
+        (ROUTING_KEY_PREFIX + release.terms.by_key,) if release is not None and release.terms.by_key else ()
+    )
+    draw = _draw(x, drawn_by, context, given)
+    chosen = resolve(workflow, workflow_id, pin, draw)
+    link = child_link(x, state.definitions[x.plan].program, attempt.segment, scope.path)
+    # The chosen version counts too, because the earlier child may have migrated to it.
+    if link is not None and (
+        link.has_effects
+        or isinstance(chosen, str)
+        or any(state.definitions[chosen.version.plan].program.has_effects)
+    ):
+        return link.execution_id  # Only a workflow that has no effects can safely start from its beginning.
+    if isinstance(chosen, str):
+        is_brief = state.level < LABELS_LEVEL and workflow is not None  # as older replicas word it
+        text = f"workflow {workflow_id!r} has no version {pin}" if is_brief else chosen
+        return "workflow_not_found", text, False
+    version = chosen.version
+    if x.depth >= limits.nesting_max:
+        text = f"sub-workflows are nested deeper than {limits.nesting_max} (limit nesting_max)"
+        return "limit_exceeded", text, False
+    if len(state.executions) >= limits.executions_max:
+        text = f"{len(state.executions)} executions are live (limit executions_max)"
+        return "limit_exceeded", text, True
+    child_id = _child_id(x.id, attempt.segment, scope.path, attempt.number, t.now)
+    if child_id in state.executions:
+        text = f"execution {child_id} exists already"
+        return "conflict", text, True
+    definition = state.definitions[version.plan]
+    expressions = definition.program.keys
+    is_encrypted = context is not None and ENCRYPTED_MARKER in context
+    classification = classification_for_start(state, x.tenant, workflow_id, pin, definition.plan)
+    classification_json = "" if classification is None else msgspec.json.encode(classification).decode()
+    if classification_json and x.key_rows is None:
+        t.request_image(x, is_within_event=True)
+        x.key_rows = []
+    is_classified = x.key_rows is not None
+    lacks_keys = is_encrypted and not all(text in given for text in expressions + drawn_by)
+    if lacks_keys or (is_classified and (wait.key is None or encrypted_with != classification_json)):
+        needed = {
+            **({CLASSIFICATION_NEEDED: classification_json} if is_classified else {}),
+            KEYS_NEEDED: list(expressions + drawn_by),
+        }
+        return codec.encode(needed)  # its runner can read the inputs, and asks again
+    row = wait.key if is_classified else None
+    if row is not None and (problem := why_child_key_invalid(state, x, row)):
+        return "result_invalid", problem, False
+    keys = [given[text] for text in expressions] if is_encrypted and expressions else None
+    ancestors = t.ancestors_for(x, scope, attempt)
+    full = t.why_full(definition.program, x.tenant, workflow_id, child_id, context, keys, ancestors)
+    if full:
+        return "limit_exceeded", full, True
+    child = t.accept(
+        child_id,
+        definition,
+        workflow_id=workflow_id,
+        version=version.version,
+        context=context,
+        priority=x.priority,
+        tags={},
+        tenant=x.tenant,
+        timeout_s=definition.plan.max_execution_time_s or 0.0,
+        parent=ParentAttempt(
+            x.id, attempt.segment, scope.path, attempt.number, on_cancel, _active_offset_us(t, x, 0)
+        ),
+        depth=x.depth + 1,
+        keys=keys,
+        trace=with_parent_span(x.trace, execution_span(x.id, x.generation)) if x.trace else "",
+    )
+    child.started_by, child.by_admin = x.started_by, x.by_admin
+    child.ancestors = ancestors
+    enrol_in_release(t, child, chosen.label, draw)
+    if row is not None:
+        create_key_row(t, child, row, enclosing_row=key_row_of(x, scope), feeds=True)
+    return child_id
+
+
+def _begin_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bytes | None:
+    child = t.state.executions.get(attempt.name or "")
+    if child is None or has_next_step(child):  # A child that was accepted just now has no step yet.
+        continue_child(t, x, scope, attempt)
+        return None
+    t.beginning = child
+    definition = t.state.definitions[child.plan]
+    t.begin(child, definition.program)
+    t.beginning = None
+    return outcome_of(child, definition) if child.status else None
+
+
+def is_attached(child: Execution | None, attempt: Attempt) -> bool:
+    """Return whether the child is running and will report its end to this attempt."""
+    parent = child.parent if child is not None else None
+    return parent is not None and (parent.segment, parent.attempt) == (attempt.segment, attempt.number)
+
+
+def continue_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """Connect a retried step to its existing child. If the child has ended, ask the leader for its record."""
+    program = t.state.definitions[x.plan].program
+    child = t.state.executions.get(attempt.name or "")
+    if child is None:
+        step = program.first_steps[attempt.segment]
+        t.fx.ended_children.append(EndedChild(x.id, step, scope.path, attempt.name or ""))
+        return
+    t.touch(child)
+    attach(t, child, x, attempt)
+    link = child_link(x, program, attempt.segment, scope.path)
+    if child.ending == "cancelled" and link is not None and link.is_manual_retry:
+        child.stopped_by_parent = True  # It is continued as soon as it has ended.
+
+
+def attach(t: Transition, child: Execution, x: Execution, attempt: Attempt) -> None:
+    """Make an existing child report to this attempt. Whoever retried the parent becomes a starter of the child."""
+    assert child.parent is not None, "a step has started it"
+    offset_us = _active_offset_us(t, x, active_us(t.state, child, t.now))
+    child.parent = replace(
+        child.parent, segment=attempt.segment, attempt=attempt.number, active_offset_us=offset_us
+    )
+    if child.started_by is not None:
+        child.started_by = tuple(dict.fromkeys((*child.started_by, *(x.started_by or ()))))
+    child.by_admin = child.by_admin or x.by_admin
+
+
+def _active_offset_us(t: Transition, x: Execution, child_active_us: int) -> int:
+    return own_active_us(x, t.now) - child_active_us if x.is_timed else 0
+
+
+def add_active_time(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """Add the active time of a child to its parent, whose step has just stopped waiting for it."""
+    if x.stopwatch is not None and (
+        total_us := t.read_external(LookupKind.CHILD_ACTIVE_TIME, _with_child_us, x, scope, attempt)
+    ):
+        x.stopwatch = replace(x.stopwatch, active_us=total_us)
+
+
+def _with_child_us(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | None:
+    child = t.state.executions.get(attempt.name or "")
+    if child is None and t.fx.finished and t.fx.finished[-1].execution.id == attempt.name:
+        child = t.fx.finished[-1].execution  # The child has ended in this command.
+    total_us = parent_active_us(t.state, child, t.now) if child is not None else 0
+    return total_us if total_us > own_active_us(x, t.now) else None
+
+
+def _draw(x: Execution, drawn_by: tuple[str, ...], context: bytes | None, given: dict[str, str]) -> int:
+    """That of the parent, unless the child's own release draws by a key that its inputs have."""
+    for text in drawn_by:
+        key = (
+            given.get(text, "")
+            if context is not None and ENCRYPTED_MARKER in context
+            else compute_routing_key(text, context)
+        )
+        if key:
+            return draw_of(key)
+    return draw_of(x.id) if x.draw == NO_DRAW else x.draw
+
+
+def notify_parent(
+    t: Transition, child: Execution, parent: ParentAttempt, definition: StoredDefinition
+) -> None:
+    """A child has ended: the step that started it goes on with its outcome, if it still waits."""
+    x = t.state.executions.get(parent.id)
+    if x is None or t.beginning is child:
+        return
+    program = t.state.definitions[x.plan].program
+    scope = scope_at(x, program, parent.segment, parent.path)
+    attempt = scope.attempts.get(parent.segment) if scope is not None else None
+    if scope is None or attempt is None or attempt.stage != Stage.CHILD or attempt.name != child.id:
+        if child.generation and may_be_in_doubt(child):
+            _note_doubt_of_separate_retry(t, x, child)
+        return
+    if child.stopped_by_parent and child.status == "cancelled" and not x.ending:
+        continue_child(t, x, scope, attempt)  # The step was retried while the child was still stopping.
+    else:
+        deliver(t, x, program, scope, attempt, outcome_of(child, definition), may_be_in_doubt(child))
+
+
+def _note_doubt_of_separate_retry(t: Transition, x: Execution, child: Execution) -> None:
+    for link in x.retry_state.children.values() if x.retry_state is not None else ():
+        if link.execution_id == child.id and not link.may_be_in_doubt:
+            t.touch(x)
+            link.may_be_in_doubt = True
+
+
+def may_be_in_doubt(x: Execution) -> bool:
+    """Return whether a write of this execution, or of one of its children, may be in doubt."""
+    state = x.retry_state
+    if state is None:
+        return False
+    return bool(state.in_doubt) or any(link.may_be_in_doubt for link in state.children.values())
+
+
+def deliver(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    outcome: bytes,
+    is_in_doubt: bool,
+) -> None:
+    """Record the end of a child in its parent, and resume the step that waits for it."""
+    t.touch(x, ChildEnded(t.now, None, attempt.segment, scope.path, outcome, is_in_doubt))
+    resume_with_child_outcome(t, x, program, scope, attempt, outcome, is_in_doubt=is_in_doubt)
+
+
+def resume_with_child_outcome(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    outcome: bytes,
+    *,
+    is_in_doubt: bool = False,
+) -> None:
+    """Resume a step with the outcome of its child."""
+    if (link := child_link(x, program, attempt.segment, scope.path)) is not None:
+        link.may_be_in_doubt, link.is_manual_retry = is_in_doubt, False
+    if x.ending:  # See `wait_for_stopping_child`.
+        x.active -= 1
+        t.report_late(x, program, scope, attempt, _STOPPED)
+        return
+    t.unpark(x, scope, attempt, fired=False)
+    t.resume(x, program, scope, attempt, outcome)
+
+
+def wait_for_stopping_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
+    """Cancel the child of a cancelled execution, and return True, if the execution must wait for the child's writes.
+
+    The attempt then counts as active until the child has ended.
+    """
+    if x.ending != "cancelled" or t.state.level < LEVEL_0_23:
+        return False
+    if not t.read_external(LookupKind.CHILD_WRITES, _child_is_writing, x, scope, attempt):
+        return False
+    child_id = attempt.name or ""
+    t.unpark(x, scope, attempt, fired=False)
+    attempt.name = child_id
+    x.active += 1
+    abandon_or_cancel_child(t, child_id)
+    return True
+
+
+def _child_is_writing(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool | None:
+    child = t.state.executions.get(attempt.name or "")
+    if (
+        child is None
+        or child.parent is None
+        or child.parent.on_cancel != "cancel"
+        or not is_attached(child, attempt)
+    ):
+        return None
+    writes = t.state.definitions[child.plan].program.writes
+    for inner in scopes_of(child):
+        for each in inner.attempts.values():
+            if each.stage == Stage.ACTIVE and writes[each.segment]:
+                return True
+            if each.stage == Stage.CHILD and _child_is_writing(t, child, inner, each):
+                return True
+    return None
+
+
+def abandon_or_cancel_child(t: Transition, child_id: str) -> None:
+    """Nobody waits for this execution any more: it ends too, unless it was started to go on alone."""
+    child = t.state.executions.get(child_id)
+    if child is None or child.ending or child.parent is None or child.parent.on_cancel != "cancel":
+        return
+    t.touch(child)
+    child.stopped_by_parent = t.state.level >= LEVEL_0_23
+    text = f"cancelled: execution {child.parent.id}, which started it, waits for it no more"
+    child.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
+    program = t.state.definitions[child.plan].program
+    t.end(child, program, "cancelled", StepError("cancelled", text, None, retryable=False))
+
+
+def requested_workflow(wait: Wait, level: int) -> str:
+    """Return the id of the workflow that a child wait requests. Raises ValueError and CodecError."""
+    return _child_request(wait, level)[0]
+
+
+def _child_request(
+    wait: Wait, level: int
+) -> tuple[str, VersionPin, bytes | None, str, dict[str, str], object]:
+    """(workflow id, version, encoded inputs, on_cancel, keys of its policies by expression, the marks that the inputs
+    are sealed by) of a child wait.
+
+    Raises ValueError, CodecError.
+    """
+    data = wait.data or NIL
+    request: Any = codec.decode(blank_opaque_values(data))
+    if type(request) is not dict:
+        raise ValueError("needs an object")
+    workflow_id, version = request.get("workflow_id"), request.get("version")
+    inputs, on_cancel = request.get("inputs") or {}, request.get("on_cancel") or "cancel"
+    if type(workflow_id) is not str:
+        raise ValueError("workflow_id must be a text")
+    if version is not None and (type(version) is not str or level < LABELS_LEVEL):
+        if type(version) not in (float, int) or not 1 <= version < 2**53:
+            raise ValueError("version must be a number of at least 1")
+        version = int(version)
+    if level >= LABELS_LEVEL:
+        workflow_id, version = split_name(workflow_id, version)
+    if type(inputs) is not dict:
+        raise ValueError("inputs must be an object")
+    if on_cancel not in ("cancel", "abandon"):
+        raise ValueError("on_cancel must be cancel or abandon")
+    keys = request.get("keys") or {}
+    if type(keys) is not dict or not all(type(key) is str for key in keys.values()):
+        raise ValueError("keys must be texts")
+    context = codec.encode(inputs) if inputs else None
+    if is_opaque(data):
+        context = dict(fields_of(data) or ()).get(_INPUTS, context)
+    return workflow_id, version, context, on_cancel, keys, request.get("marks")
+
+
+def _child_id(parent: str, segment: int, path: tuple[int, ...], attempt: int, now: float) -> str:
+    """An execution id like any other (group, milliseconds, and 48 bits that nobody else gets)."""
+    name = f"{parent}:{segment}:{'.'.join(map(str, path))}:{attempt}"
+    return (
+        f"{parent[:2]}{int(now * 1000) & 0xFFFFFFFFFFFF:012x}{hashlib.sha256(name.encode()).hexdigest()[:12]}"
+    )
+
+
+def outcome_of(child: Execution, definition: StoredDefinition) -> bytes:
+    """How a child ended, as the step that started it gets it; encoded, its final output untouched."""
+    final = definition.program.final_output(child.outputs) if child.status == "completed" else None
+    error: dict[str, Any] | None = None
+    if child.error is not None:
+        why = truncate_error(child.error)
+        error = {"code": why.code, "message": format_step_error(why), "node": why.node}
+    head = codec.encode({"execution_id": child.id, "status": child.status, "error": error})
+    outcome = bytes((head[0] + 1,)) + head[1:] + _FINAL_OUTPUT + (final if final is not None else NIL)
+    return attach_key_row(child.key_rows[0], outcome) if child.key_rows else outcome

@@ -1,0 +1,71 @@
+"""Idempotency keys of starts and forks: what a repeated request is answered with.
+
+A client's key is known for a day, and refused where there is no room for it. What others send to start something,
+events and deliveries to web hooks, has room of its own, where the oldest is forgotten: many senders do not send again
+what was refused, and they must not use up the keys of the tenant's own programs.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from node.coordinator.state.effects import CommandRefused, CommandResponse, StartAccepted
+from node.coordinator.state.state import SENDER_KEY_SUFFIX, DedupeRecord, State
+
+if TYPE_CHECKING:
+    from node.coordinator.run.commands.executions import Start
+    from node.coordinator.run.commands.operations import Fork
+    from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+
+
+def dedupe_key_of(tenant: str, key: str, starter: TriggerOrigin | None) -> tuple[str, str]:
+    """Under which it is remembered."""
+    return (tenant + SENDER_KEY_SUFFIX if starter is not None else tenant), key
+
+
+def _dedupe_key(command: Start | Fork) -> tuple[str, str]:
+    return dedupe_key_of(command.tenant, command.key or "", getattr(command, "starter", None))
+
+
+def response_if_repeated(state: State, command: Start | Fork) -> CommandResponse:
+    """The answer for the start that has this key already. None: nobody has it."""
+    earlier = state.dedupe.get(_dedupe_key(command))
+    if earlier is None:
+        return None
+    if earlier.digest != command.digest:
+        return CommandRefused(
+            "idempotency_key_reused",
+            f"idempotency key {command.key!r} was used for another request (execution {earlier.execution_id})",
+        )
+    return StartAccepted(earlier.execution_id, state.executions.get(earlier.execution_id), True)
+
+
+def key_limit_refusal(state: State, command: Start | Fork) -> CommandRefused | None:
+    """Why its key cannot be remembered. None: it can, or it has none."""
+    tenant = command.tenant
+    count = state.dedupe_counts.get(tenant, 0)
+    is_clients = command.key is not None and _dedupe_key(command)[0] == tenant
+    if is_clients and count >= state.limits.dedupe_keys_max:
+        return CommandRefused(
+            "overloaded",
+            f"tenant {tenant!r} has {count} idempotency keys of the last {state.limits.dedupe_keep_s / 3600:g} h",
+            limit="dedupe_keys_max",
+        )
+    return None
+
+
+def remember_key(state: State, command: Start | Fork) -> None:
+    """A key that nobody has, if there is one."""
+    if command.key is None:
+        return
+    key = _dedupe_key(command)
+    state.dedupe[key] = DedupeRecord(command.id, command.digest, state.now, state.accepted)
+    if key[0] == command.tenant:
+        state.dedupe_order.append(key)
+        state.dedupe_counts[command.tenant] = state.dedupe_counts.get(command.tenant, 0) + 1
+        return
+    sent = state.sent.setdefault(key[0], deque())
+    sent.append(key)
+    if len(sent) > state.limits.schedules.sent_known_max:
+        del state.dedupe[sent.popleft()]

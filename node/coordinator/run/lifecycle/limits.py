@@ -1,0 +1,316 @@
+"""Applies `concurrency` and `rate` limits: assigns slots to waiters, and delays steps that exceed their rate."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from node.coordinator.run.recordings.recorded_events import LimitRejected, LookupKind, SlotAcquired
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.program import Program, RateRule, SlotRule
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.flow_control.keyed_state import KeyedLimitExceeded
+from node.coordinator.state.flow_control.slots import (
+    TURN,
+    Ancestor,
+    Holder,
+    SlotKey,
+    Waiter,
+    ancestors_of_child,
+    owners_in,
+    rule_at,
+    slot_key,
+    workflow_name,
+)
+from node.coordinator.state.state import Attempt, Execution, Gate, Scope, Stage, State, index_slots, scope_at
+from node.language.messages import StepError
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+
+def watch_slots(t: Transition, x: Execution) -> None:
+    """At the end of the batch; whoever calls `touch` may open, end or hold up a step that needs a slot."""
+    program = t.state.definitions[x.plan].program
+    if program.has_slots or x.starter is not None or (x.ancestors and t.state.slots.waited_for(x.id)):
+        found = t.slots_of.get(x.id)
+        if found is None or found[0] is not x:  # another one had its id: it has ended, and was revived
+            t.slots_of[x.id] = (x, program, found[2] if found is not None else [])
+
+
+def mark_slot_changed(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
+    """Call where a step begins or ceases to hold a slot, or to wait for one."""
+    if x.id in t.slots_of:
+        t.slots_of[x.id][2].append((segment, scope.path))
+
+
+def ancestors_for(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> tuple[Ancestor, ...] | None:
+    """Return the value of `Execution.ancestors` for the child that this attempt starts."""
+    if t.state.level < LEVEL_0_23:
+        return None
+    return ancestors_of_child(x, t.state.definitions[x.plan].program, attempt.segment, scope.path)
+
+
+def slots_in_use(state: State, key: SlotKey) -> int:
+    """Return the number of slots in use. Below feature level 20 nothing is lent, and every holder counts."""
+    return state.slots.held(key) if state.level >= LEVEL_0_23 else len(state.slots.holders_of(key))
+
+
+def reserve_rate(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> bool:
+    """Reserve the next moment of the step's rate. False: it is parked until then, or fails at the end of the batch.
+
+    Not at once: whoever opens steps would go on with an execution, or a loop, that has ended under its hands.
+    """
+    rule = program.rates[attempt.segment]
+    if rule is None or attempt.resume is not None:
+        return True  # a wait that is over goes on with what it had begun
+    reserved_at = t.read_external(LookupKind.RATE, _reserve, x, scope, attempt, rule)
+    if reserved_at is None:
+        return True
+    if isinstance(reserved_at, str):
+        t.without_rate.append((x, program, scope, attempt, reserved_at))
+    attempt.due = 0.0 if isinstance(reserved_at, str) else reserved_at
+    t.park(x, scope, attempt, Stage.RATE)
+    return False
+
+
+def _reserve(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, rule: RateRule
+) -> float | str | None:
+    try:
+        slot = t.state.keyed.reserve(
+            _rate_key(x, scope, rule), rule.burst, rule.window_s, t.now, t.state.limits.keyed
+        )
+    except KeyedLimitExceeded as error:
+        return str(error)
+    return slot if slot > t.now else None
+
+
+def cancel_rate_reservation(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """Its step has not begun after all. For an `ask` of `outside`."""
+    rule = t.state.definitions[x.plan].program.rates[attempt.segment]
+    if rule is not None and attempt.resume is None:
+        t.state.keyed.cancel_reservation(_rate_key(x, scope, rule), attempt.since, rule.window_s, t.now)
+
+
+def _rate_key(x: Execution, scope: Scope, rule: RateRule) -> tuple[str, str]:
+    return x.tenant, f"policy:{slot_key(x, scope, rule)[1]}"
+
+
+def settle_slots(t: Transition) -> None:
+    """Update the slot index at the end of a batch, and admit the waiters of each key that has changed."""
+    state = t.state
+    while t.slots_of or t.without_rate or t.keys_to_settle:
+        refused, t.without_rate = t.without_rate, []
+        for each in refused:
+            _fail_without_rate(t, *each)
+        touched, t.slots_of = t.slots_of, {}
+        changed, t.keys_to_settle = set(t.keys_to_settle), ()
+        for x, program, locations in touched.values():
+            changed |= index_slots(state.slots, x, program, locations)
+            changed.update(state.slots.waited_for(x.id))
+        for key in sorted(changed):
+            admit_waiters(t, key)
+
+
+def _fail_without_rate(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, why: str
+) -> None:
+    """Its rate has too many who wait already."""
+    waits = scope.attempts.get(attempt.segment) is attempt and attempt.stage == Stage.RATE and not attempt.due
+    if x.status or not waits:
+        return  # ended by what has failed before it
+    reject_at_limit(t, x, program, scope, attempt, why)
+
+
+def reject_at_limit(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, why: str
+) -> None:
+    """The attempt waits for a slot, or for its rate, and fails instead."""
+    t.touch(x, LimitRejected(t.now, None, attempt.segment, scope.path, why))
+    t.unpark(x, scope, attempt, fired=True)
+    error = StepError("limit_exceeded", why, program.last_steps[attempt.segment])
+    t.fail_attempt(x, program, scope, attempt, error, None)
+
+
+class _Candidate(NamedTuple):
+    """A waiter that can be admitted. `attempt` is None if a whole execution waits before its first step."""
+
+    x: Execution
+    program: Program
+    scope: Scope
+    attempt: Attempt | None
+    rule: SlotRule | TriggerOrigin
+
+
+def _candidate(state: State, waiter: Waiter) -> _Candidate | None:
+    """Look up a waiter. Return None if it has stopped waiting in this batch, or lets others pass while it is paused."""
+    _, _, _, segment, path, id = waiter
+    x = state.executions.get(id)
+    if x is None or x.paused is not None or x.is_migrating:
+        return None
+    program = state.definitions[x.plan].program
+    rule = rule_at(x, program, segment)
+    assert rule is not None, "it waits"
+    if segment < 0:
+        waits = x.gate == (Gate.TURN if segment == TURN else Gate.SLOT)
+        return _Candidate(x, program, x, None, rule) if waits else None
+    scope = scope_at(x, program, segment, path)
+    attempt = scope.attempts.get(segment) if scope is not None else None
+    if scope is None or attempt is None or attempt.stage != Stage.SLOT:
+        return None
+    return _Candidate(x, program, scope, attempt, rule)
+
+
+def _admit(t: Transition, candidate: _Candidate) -> None:
+    x, program, scope, attempt, _ = candidate
+    if attempt is None:
+        t.touch(x)
+        t.admit_with_slot(x, program)
+    else:
+        give_slot(t, x, program, scope, attempt)
+
+
+def admit_waiters(t: Transition, key: SlotKey) -> None:
+    """Assign the free slots of a key to its waiters. The next pass of `settle_slots` adds them to the index."""
+    state = t.state
+    if state.level >= LEVEL_0_23:
+        _lend(t, key)
+    free = -slots_in_use(state, key)
+    ending: int | None = None
+    for waiter in state.slots.waiters_of(key):
+        candidate = _candidate(state, waiter)
+        if candidate is None:
+            continue
+        x, program, scope, attempt, rule = candidate
+        if free + rule.most > 0:
+            free -= 1
+            _admit(t, candidate)
+        elif rule.on_full == "reject" and attempt is not None:
+            text = f"{rule.most} steps with the key {key[1]!r} are under way (limit concurrency.max)"
+            reject_at_limit(t, x, program, scope, attempt, text)
+        elif rule.on_full == "cancel_oldest":
+            if ending is None:
+                ending = _slots_ending(state, key)
+            if free + rule.most + ending > 0:
+                ending -= 1  # that slot will be free
+            elif not _cancel_oldest(t, key, x, rule):
+                return
+        else:
+            return  # later waiters must not pass this one
+
+
+def _lend(t: Transition, key: SlotKey) -> None:
+    """Lend each slot that is not lent yet to the first descendant that its holder waits for.
+
+    A borrower may have a lower `max` than its lender. That `max` is compared with the slots in use, except those of
+    holders that also wait to lend theirs: counting them would block all of them forever.
+    """
+    forest = t.state.slots.forest(key)
+    busy = forest.in_use - len(forest.lenders)
+    for lender in sorted(forest.lenders, key=lambda owner: forest.waiting_below[owner][0]):
+        for waiter in forest.waiting_below[lender]:
+            candidate = _candidate(t.state, waiter)
+            if candidate is None or not _is_awaited(t.state, candidate.x, lender[0]):
+                continue
+            if busy < candidate.rule.most:
+                busy += 1
+                _admit(t, candidate)
+            break
+
+
+def _is_awaited(state: State, x: Execution, ancestor_id: str) -> bool:
+    """Return whether the ancestor waits for this execution, directly or through the executions between them."""
+    while x.id != ancestor_id:
+        link = x.parent
+        parent = state.executions.get(link.id) if link is not None else None
+        if link is None or parent is None:
+            return False
+        scope = scope_at(parent, state.definitions[parent.plan].program, link.segment, link.path)
+        attempt = scope.attempts.get(link.segment) if scope is not None else None
+        if attempt is None or attempt.stage != Stage.CHILD or attempt.name != x.id:
+            return False
+        x = parent
+    return True
+
+
+def give_slot(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Give a slot to an attempt that waits for one."""
+    t.touch(x, SlotAcquired(t.now, None, attempt.segment, scope.path))
+    t.unpark(x, scope, attempt, fired=True)
+    attempt.since = t.now
+    if t.reserve_rate(x, program, scope, attempt):
+        t.enqueue_attempt(x, program, scope, attempt)
+
+
+def _slots_ending(state: State, key: SlotKey) -> int:
+    """Return the number of slots that will be free once the executions that are ending have ended."""
+    holders = state.slots.holders_of(key)
+    if state.level < LEVEL_0_23:
+        found = [state.executions.get(holder[3]) for holder in holders]
+        return sum(x is not None and x.ending != "" for x in found)
+    live = [holder for holder in holders if holder[3] in state.executions]
+    staying = [state.slots.lineage(holder) for holder in live if not state.executions[holder[3]].ending]
+    above = {owner for lineage in staying for owner in lineage[1:]}
+    return state.slots.held(key) - sum(lineage[0] not in above for lineage in staying)
+
+
+def _is_in_scope(x: Execution, by: Execution, rule: SlotRule | TriggerOrigin) -> bool:
+    """Return whether `x` has the workflow or the trigger of `by`, or the rule covers the whole tenant."""
+    if isinstance(rule, SlotRule) and rule.scope == "tenant":
+        return True
+    is_same_workflow = workflow_name(x.workflow_id, x.plan) == workflow_name(by.workflow_id, by.plan)
+    return is_same_workflow or _has_same_trigger(x, by)
+
+
+def _has_same_trigger(x: Execution, other: Execution) -> bool:
+    if x.starter is None or other.starter is None:
+        return False
+    return (x.starter.table, x.starter.name) == (other.starter.table, other.starter.name)
+
+
+def _may_cancel(state: State, key: SlotKey, holder: Holder, x: Execution, by: Execution) -> bool:
+    """Return whether `cancel_oldest` may cancel `x`. It must not be an ancestor of `by`, and must free a slot."""
+    if any(ancestor.id == x.id for ancestor in by.ancestors or ()):
+        return False
+    if x.starter is not None and x.starter.is_backlog and _has_same_trigger(x, by):
+        return False  # the two overlap only because their trigger was paused
+    forest = state.slots.forest(key)
+    if not forest.holding.isdisjoint(owners_in(x.ancestors)):
+        return False  # its slot would return to the lender
+    owner = state.slots.lineage(holder)[0]
+    if forest.is_leaf(owner):
+        return True
+    lineages = [state.slots.lineage(each) for each in state.slots.holders_of(key)]
+    borrowers = [state.executions.get(lineage[0][0]) for lineage in lineages if owner in lineage]
+    return all(each is None or each.ending or _is_cancelled_with(state, each, x) for each in borrowers)
+
+
+def _is_cancelled_with(state: State, x: Execution, ancestor: Execution) -> bool:
+    if not _is_awaited(state, x, ancestor.id):
+        return False
+    while x is not ancestor and x.parent is not None and x.parent.on_cancel == "cancel":
+        x = state.executions[x.parent.id]
+    return x is ancestor
+
+
+def _cancel_oldest(t: Transition, key: SlotKey, by: Execution, rule: SlotRule | TriggerOrigin) -> bool:
+    """Cancel the oldest holder that is not ending. Return False if `by` has to queue behind holders that it may not
+    cancel."""
+    state, must_queue = t.state, False
+    for holder in state.slots.holders_of(key):
+        x = state.executions.get(holder[3])
+        if x is None or x.ending or x is by:
+            continue
+        if state.level >= LEVEL_0_23 and not (
+            _is_in_scope(x, by, rule) and _may_cancel(state, key, holder, x, by)
+        ):
+            must_queue = True
+            continue
+        t.touch(x)
+        text = f"cancelled: execution {by.id} has taken its slot of the key {key[1]!r} (cancel_oldest)"
+        x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=text.removeprefix("cancelled: ")))
+        error = StepError("cancelled", text, None, retryable=False)
+        t.end(x, state.definitions[x.plan].program, "cancelled", error)
+        return True
+    return not must_queue

@@ -1,0 +1,569 @@
+"""Loops: a body is a scope under a loop path, one for each item, so many at once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.encoded_values import NIL, RECEIVED, array_of, truncate_error
+from node.coordinator.run.lifecycle.loop_summaries import (
+    is_summarized,
+    record_loop_progress,
+    summary_threshold,
+)
+from node.coordinator.run.retries.loop_progress import (
+    changed_items,
+    has_finished_effects,
+    is_loop,
+    lost_progress,
+    would_repeat,
+)
+from node.coordinator.run.retries.retry_tracking import child_link, is_lost, mark_lost, retry_state_of
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.state import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    LoopBody,
+    LoopState,
+    SavedLoopProgress,
+    Scope,
+    SegmentPhase,
+    Stage,
+    parent_scope,
+    partial_body_bytes,
+    spawn_of,
+    spawn_values,
+)
+from node.language import codec
+from node.language.messages import Spawn, StepError
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+_OUTER: Final = codec.encode("outer")
+_WITH_OUTER: Final = b"\x83"
+"""An object of three fields begins so: what came without `outer` is one of two."""
+STORED_ITEMS_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The largest list of items that a failed loop stores. With a larger one, a retry must compute the same items."""
+_FAILED_ENTRIES: Final = 2
+"""Of an item whose first step fails: that it was scheduled, and that it has failed."""
+
+
+def spawn(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn
+) -> None:
+    """The step wants its loop's items to run; it goes on when all of them have ended."""
+    spawn = items_to_run(scope, attempt, spawn)
+    count = len(spawn.items)
+    if count > t.state.limits.loop_items_max:
+        text = f"loop has {count} items (limit loop_items_max: {t.state.limits.loop_items_max})"
+        node = program.plan.step_ids[spawn.step]
+        error = StepError("too_many_items", text, node, retryable=False)
+        t.fail_permanently(x, program, scope, attempt, error, None)
+        return
+    progress = (scope.kept or {}).get(attempt.segment)
+    resumes = progress is not None and progress.digest == spawn.digest and len(progress.results) in (count, 0)
+    lost = is_lost(x, program, attempt.segment, scope.path)
+    if lost or (
+        not resumes and t.state.level >= LEVEL_0_23 and would_repeat(x, program, scope, attempt.segment)
+    ):
+        error = (lost_progress if lost else changed_items)(program.first_steps[attempt.segment])
+        t.drop_resume(x, attempt)
+        t.fail_permanently(x, program, scope, attempt, error, None, is_loop=True)
+        return
+    if progress is None or not resumes:
+        progress = SavedLoopProgress(spawn.digest, [b""] * count)
+    if progress.outcome is not None and scope.kept is not None:
+        del scope.kept[attempt.segment]
+        t.count_bytes(x, -len(progress.outcome))
+        attempt.number += 1
+        _give_outcome(t, x, program, scope, attempt, progress.outcome, spawn.digest, count)
+        return
+    too_long = _too_long(t, x, program, scope, attempt, spawn, progress.results.count(b""))
+    if too_long is not None and t.state.level < 3:
+        t.fail_permanently(x, program, scope, attempt, too_long, None)
+        return
+    if attempt.resume is None:
+        attempt.items_before = 0  # it begins, or begins again: then under the same paths and keys
+        if attempt.failures or attempt.generation or (attempt.is_unsure and t.state.level >= 10):
+            x.loops_again += 1  # what still comes of its earlier rounds finds other attempts
+    if resumes and scope.kept is not None:
+        del scope.kept[attempt.segment]  # it is held as the loop's from here on
+        t.count_bytes(x, -sum(map(len, spawn_values(progress))))
+    else:
+        t.discard_loop_progress(x, scope, attempt.segment)
+    t.drop_resume(x, attempt)
+    attempt.number += 1
+    attempt.stage = Stage.LOOP
+    attempt.since = t.now
+    attempt.loop = LoopState(
+        items=spawn.items,
+        results=progress.results,
+        started=0,
+        running=0,
+        done=0,
+        failed=len(progress.failed_at or ()),
+        failed_at=progress.failed_at,
+        last_error=progress.last_error,
+        max_concurrency=max(spawn.max_concurrency, 1),
+        tolerated_failures=spawn.tolerated_failures,
+        carry=spawn.carry,
+        digest=spawn.digest,
+        begun=progress.begun,
+        begun_bytes=progress.begun_bytes,
+        is_summed=too_long is not None or is_summarized(scope),
+        size=sum(map(len, progress.results)) if t.state.level >= 3 else 0,
+        is_bare=spawn.is_bare,
+        keys=spawn.keys,
+    )
+    t.start_step_timeout(program, attempt)
+    if attempt.expires:
+        attempt.due = attempt.expires
+        key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
+        t.fx.timers.append(TimerSet(key, attempt.due))
+    t.count_bytes(x, sum(map(len, spawn.items)) + len(spawn.carry or b""))
+    for value in (*spawn.items, spawn.carry or b""):
+        t.retain_payloads(x, value)
+    t.add_journal_entry(
+        x,
+        program,
+        scope,
+        JournalEntry(EntryKind.LOOP, t.now, attempt.segment, scope.path, number=float(count)),
+    )
+    if attempt.loop.is_summed:
+        record_loop_progress(t, x, program, scope, attempt, attempt.loop, is_due=True)
+    _advance_loop(t, x, program, scope, attempt, attempt.loop)
+
+
+def items_to_run(scope: Scope, attempt: Attempt, computed: Spawn) -> Spawn:
+    """Return the items of the failed attempt if a retry has computed others, for example from the current time."""
+    progress = scope.kept.get(attempt.segment) if scope.kept else None
+    if progress is None or progress.digest == computed.digest:
+        return computed
+    if progress.outcome is not None and progress.is_fallback:
+        # All items have finished, so none of the new ones runs.
+        return replace(computed, digest=progress.digest)
+    return computed if progress.spawn is None else replace(progress.spawn, step=computed.step)
+
+
+def _too_long(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, spawn: Spawn, count: int
+) -> StepError | None:
+    """Why the history has no room for all items, even if nothing else comes to it. Such a loop is summed up there;
+    before feature level 3 it fails with this, before its effects."""
+    body, most = program.segments[attempt.segment].body, t.state.limits.journal_max
+    if body is None or count < 2 or t.state.level < 2:  # the rounds of a `while_loop` come one by one
+        return None
+    if t.state.level >= 3:
+        most = most // 2 if scope.body else summary_threshold(t)  # the other half is for the loops around
+    each = max(program.min_journal_entries(body), _FAILED_ENTRIES)
+    left = most - len(x.journal) - 1
+    may_fail = min(count, spawn.tolerated_failures, max(left, 0) // _FAILED_ENTRIES)
+    fitting = may_fail + max(left - may_fail * _FAILED_ENTRIES, 0) // each
+    if program.scope_size.get(body, 0) == 0 or count <= fitting:
+        return None
+    text = (
+        f"the loop has {count} items, and the history of the execution has room for {fitting}: each takes {each} of "
+        f"its {most} entries (limit journal_max); hand parts of the items to sub_workflow steps, which have their own"
+    )
+    return StepError("history_too_long", text, program.plan.step_ids[spawn.step], retryable=False)
+
+
+def _advance_loop(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, loop: LoopState
+) -> None:
+    """Open as many bodies as may run; the step goes on after the last one, or fails when the results are too much."""
+    if t.advancing is loop:
+        return  # a body had nothing left to do when it was opened again: the call that did so goes on
+    body = program.segments[attempt.segment].body
+    assert body is not None, "checked with the result"
+    outer_loop, t.advancing = t.advancing, loop
+    is_reported = True
+    while (
+        loop.started < len(loop.items) and loop.running < loop.max_concurrency and not _is_too_large(t, loop)
+    ):
+        index = loop.started
+        loop.started += 1
+        if loop.results[index]:  # done before the loop failed
+            loop.done += 1
+            is_reported = False
+            continue
+        is_reported = True
+        size = program.scope_size.get(body, 0)
+        if size == 0:
+            loop.results[index] = NIL
+            t.count_bytes(x, len(NIL))
+            loop.done += 1
+            continue
+        if (
+            len(x.journal) > summary_threshold(t)
+            and not loop.is_summed
+            and t.state.level >= 3
+            and len(loop.items) > 1
+        ):
+            loop.is_summed = True  # more has come to the history than was to be expected
+            record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
+        begun = loop.begun.pop(index, None) if loop.begun else None
+        path = (*scope.path, attempt.items_before + index)
+        chosen: list[int] | None = [] if t.state.level >= 3 else None
+        child = begun or LoopBody(body, path, bytearray(size), size, {}, {}, {}, None, chosen=chosen)
+        if begun is None and x.retry_state is not None:
+            child.loop_edits = x.retry_state.loop_edits
+        child.item, child.is_summed = item_of(loop, index, scope), loop.is_summed
+        if loop.keys:
+            child.item_keys = {text: keys[index] for text, keys in loop.keys.items()}
+        if x.scopes is None:
+            x.scopes = {}
+        x.scopes[(body, path)] = child
+        loop.running += 1
+        if begun is not None:
+            loop.begun_bytes -= partial_body_bytes(begun)
+            t.reopen(x, program, child)
+            continue
+        for segment in program.roots[body]:
+            t.open_segment(x, program, child, segment)
+    t.advancing = outer_loop
+    if _is_too_large(t, loop):
+        t.end_loop(x, program, scope, attempt, loop, _too_large(t, program, attempt, loop))
+    elif loop.done == len(loop.items):
+        if loop.is_summed and not is_reported:
+            record_loop_progress(t, x, program, scope, attempt, loop, is_due=True)
+        last_error = NIL if loop.last_error is None else codec.encode(truncate_error(loop.last_error).message)
+        failed = codec.encode(float(loop.failed))
+        value = array_of([loop.carry or NIL, array_of(loop.results), failed, last_error])
+        t.drop_loop(x, attempt, loop)
+        _give_outcome(t, x, program, scope, attempt, value, loop.digest, len(loop.items))
+
+
+def _give_outcome(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    outcome: bytes,
+    digest: bytes,
+    count: int,
+) -> None:
+    """All items have ended: the step goes on."""
+    attempt.items_before += count
+    if t.state.level >= 3:
+        attempt.digest = digest
+    t.resume(x, program, scope, attempt, outcome)
+
+
+def item_of(loop: LoopState, index: int, scope: Scope) -> bytes:
+    """What a body knows of its round, and of those around."""
+    item = loop.items[index]
+    if not loop.is_bare:
+        return item
+    return _WITH_OUTER + item[1:] + _OUTER + (scope.item or NIL)
+
+
+def drop_loop(t: Transition, x: Execution, attempt: Attempt, loop: LoopState) -> None:
+    """Nothing of the loop runs any more: let go of what it holds."""
+    t.count_bytes(x, -sum(map(len, loop.items)) - sum(map(len, loop.results)) - len(loop.carry or b""))
+    t.count_bytes(x, -loop.begun_bytes)
+    attempt.loop = None
+    attempt.due = 0.0  # a timer that is still set for it finds another number, or no due time
+
+
+def save_loop_progress(t: Transition, x: Execution, scope: Scope, attempt: Attempt, loop: LoopState) -> None:
+    """As drop_loop, for a loop that fails: what it has done counts when it is tried again."""
+    t.drop_loop(x, attempt, loop)
+    if not _may_continue(t, loop) or (t.state.level < 3 and (scope.body or not any(loop.results))):
+        return
+    for index in loop.failed_at or ():
+        loop.results[index] = b""
+    progress = SavedLoopProgress(loop.digest, loop.results, loop.begun, None, loop.begun_bytes)
+    if not loop.digest:  # A round of a `while_loop` cannot be computed again without the rounds before it.
+        progress.spawn, progress.items_before = spawn_of(loop), attempt.items_before
+    scope.kept = scope.kept or {}
+    scope.kept[attempt.segment] = progress
+    program = t.state.definitions[x.plan].program
+    if loop.digest and t.state.level >= LEVEL_0_23 and program.has_effects[attempt.segment]:
+        # The progress of running iterations is added later, by `put_by`.
+        may_have_written = loop.running > 0 or would_repeat(x, program, scope, attempt.segment)
+        if may_have_written and sum(map(len, loop.items)) <= STORED_ITEMS_BYTES_MAX:
+            progress.spawn, progress.is_fallback = spawn_of(loop), True
+    t.count_bytes(x, _saved_bytes(progress))
+
+
+def _may_continue(t: Transition, loop: LoopState) -> bool:
+    """Below feature level 20, the progress of a `while_loop`, which has no digest, is not stored."""
+    return bool(loop.digest) or t.state.level >= LEVEL_0_23
+
+
+def save_outcome(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    """Store the outcome of a finished wait for a retry of its step, if waiting again would repeat or lose something.
+
+    This applies to the results of a loop, to a received signal, and to the outcome of a child that a fork has
+    inherited. Any other outcome is dropped.
+    """
+    if attempt.resume is not None and (attempt.digest or _is_irreplaceable(t, x, attempt, attempt.resume)):
+        progress = SavedLoopProgress(attempt.digest, [], None, attempt.resume)
+        if attempt.digest:
+            progress.is_fallback = _is_irreplaceable(t, x, attempt, attempt.resume)
+        else:
+            progress.items_before = attempt.items_before
+        scope.kept = scope.kept or {}
+        scope.kept[attempt.segment] = progress
+        attempt.resume, attempt.digest = None, b""
+    elif attempt.resume is not None and scope.brought and _has_inherited_child(t, x, scope, attempt):
+        scope.brought[attempt.segment] = replace(scope.brought[attempt.segment], resume=attempt.resume)
+        attempt.resume = None
+    t.drop_resume(x, attempt)
+
+
+def _has_inherited_child(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> bool:
+    """Return whether a fork stops a step before it has read the outcome of its origin's child."""
+    program, segment = t.state.definitions[x.plan].program, attempt.segment
+    return (
+        t.state.level >= LEVEL_0_23
+        and segment in (scope.brought or ())
+        and program.plan.step_types[program.segments[segment].steps[0]] == "sub_workflow"
+        and child_link(x, program, segment, scope.path) is None
+        and (bool(x.ending) or t.is_doomed(x, program, scope))
+    )
+
+
+def _is_irreplaceable(t: Transition, x: Execution, attempt: Attempt, outcome: bytes) -> bool:
+    if t.state.level < LEVEL_0_23:
+        return False
+    program, segment = t.state.definitions[x.plan].program, attempt.segment
+    return outcome.startswith(RECEIVED) or (is_loop(program, segment) and program.has_effects[segment])
+
+
+def restore_outcome(t: Transition, scope: Scope, attempt: Attempt) -> None:
+    """Give a step that is ready again the outcome that `keep_outcome` stored for it without a digest."""
+    progress = scope.kept.get(attempt.segment) if scope.kept else None
+    if scope.kept and progress is not None and progress.outcome is not None and not progress.digest:
+        attempt.resume, attempt.items_before = progress.outcome, progress.items_before
+        del scope.kept[attempt.segment]
+
+
+def discard_loop_progress(t: Transition, x: Execution, scope: Scope, segment: int) -> None:
+    """Nobody tries it again."""
+    progress = scope.kept.pop(segment, None) if scope.kept else None
+    if progress is not None:
+        t.count_bytes(x, -_saved_bytes(progress))
+
+
+def restart_with_edit(t: Transition, x: Execution, program: Program, scope: Scope, segment: int) -> None:
+    """Let a failed loop whose input was edited start from its beginning, with new keys. It has not written."""
+    if t.state.level >= LEVEL_0_23 and is_loop(program, segment):
+        discard_loop_progress(t, x, scope, segment)
+        retry_state_of(x).loop_edits += 1
+
+
+def _saved_bytes(progress: SavedLoopProgress) -> int:
+    return (
+        sum(map(len, (*progress.results, *spawn_values(progress))))
+        + progress.begun_bytes
+        + len(progress.outcome or b"")
+    )
+
+
+def save_stopped_iteration(t: Transition, x: Execution, program: Program, scope: LoopBody) -> None:
+    """A body of which nothing is open any more ends with the loop that it is of. If that is kept for another try, so is
+    what the body has done."""
+    parent = parent_scope(x, program, scope)
+    progress = parent.kept.get(program.loop_of[scope.body]) if parent is not None and parent.kept else None
+    if progress is None or scope.body in program.reminders:
+        return
+    index = scope.path[-1] - progress.items_before
+    result = t.late_result(program, scope)
+    if result is not None:
+        progress.results[index] = result
+        t.count_bytes(x, len(result))
+    elif has_progress(scope):
+        save_partial_iteration(t, x, program, progress, index, scope)
+
+
+def has_progress(scope: LoopBody) -> bool:
+    """Has it done anything that another try need not, or must not, do anew?"""
+    return bool(scope.doubts or scope.kept or scope.brought) or any(
+        p & PHASE_MASK == SegmentPhase.DONE for p in scope.phases
+    )
+
+
+def save_partial_iteration(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    loop: LoopState | SavedLoopProgress,
+    index: int,
+    scope: LoopBody,
+) -> None:
+    """Store the progress of an iteration that failed or was stopped.
+
+    If the values of all such iterations are too large, this one is not stored, and a retry starts it from its
+    beginning. If that could repeat a write, the loop is marked so that it does not run again.
+    """
+    saved = strip_for_retry(program, scope)
+    if loop.begun_bytes + partial_body_bytes(saved) > t.state.limits.loop_results_bytes_max:
+        if t.state.level >= LEVEL_0_23 and has_finished_effects(program, scope):
+            mark_lost(x, program.first_steps[program.loop_of[scope.body]], scope.path[:-1])
+        size = len(scope.phases)
+        saved = LoopBody(
+            scope.body, scope.path, bytearray(size), size, {}, {}, {}, None, chosen=[], doubts=scope.doubts
+        )
+    loop.begun = loop.begun or {}
+    loop.begun[index] = saved
+    loop.begun_bytes += partial_body_bytes(saved)
+    t.count_bytes(x, partial_body_bytes(saved))
+
+
+def strip_for_retry(program: Program, scope: LoopBody) -> LoopBody:
+    """What is kept of a body for another try."""
+    if scope.chosen is None and any(program.chooses[s] for s in program.bodies[scope.body].segments):
+        scope.phases = bytearray(len(scope.phases))  # begun before feature level 3: nobody noted its branches
+    scope.attempts, scope.joins, scope.item, scope.failed = {}, {}, None, None
+    scope.item_keys = None
+    return scope
+
+
+def late_result(t: Transition, program: Program, scope: Scope) -> bytes | None:
+    """Of a body that was to end early, and whose last steps had their results all the same."""
+    if (
+        t.state.level < 2
+        or scope.unresolved
+        or any(p & PHASE_MASK == SegmentPhase.FAILED for p in scope.phases)
+    ):
+        return None
+    return program.body_result(scope.body, scope.outputs) or NIL
+
+
+def body_ended(
+    t: Transition, x: Execution, program: Program, scope: LoopBody, result: bytes, error: StepError | None
+) -> None:
+    """A loop body has its result, or has failed and nothing of it runs any more."""
+    inside = list(t.subtree(x, program, scope))
+    if error is not None and t.state.level >= 3:
+        for each in reversed(inside[1:]):
+            save_stopped_iteration(t, x, program, each)
+    for each in inside:
+        t.count_bytes(x, -partial_body_bytes(each))
+        if x.scopes is not None:
+            del x.scopes[(each.body, each.path)]
+    parent = parent_scope(x, program, scope)
+    if scope.body in program.reminders:
+        t.reminder_ended(x, program, parent)
+        return
+    segment = program.loop_of[scope.body]
+    attempt = parent.attempts.get(segment) if parent is not None else None
+    if parent is None or attempt is None or attempt.loop is None:
+        if t.state.level >= 3:
+            save_stopped_iteration(t, x, program, scope)
+        return  # the loop itself is ending
+    loop, index = attempt.loop, scope.path[-1] - attempt.items_before
+    loop.results[index] = result
+    if t.state.level >= 3:  # from the same entry of the log on everywhere: versions before do not count
+        loop.size += len(result)
+    t.count_bytes(x, len(result))
+    loop.running -= 1
+    loop.done += 1
+    if error is not None:
+        loop.failed += 1
+        loop.last_error = error
+        if _may_continue(t, loop):
+            loop.failed_at = loop.failed_at or []
+            loop.failed_at.append(index)
+            if t.state.level >= 3 and has_progress(scope):
+                save_partial_iteration(t, x, program, loop, index, scope)
+    if loop.is_summed:
+        record_loop_progress(t, x, program, parent, attempt, loop)
+    if error is not None and loop.broken is None and 0 <= loop.tolerated_failures < loop.failed:
+        t.end_loop(x, program, parent, attempt, loop, error)
+        return
+    if attempt.loop is not loop:
+        return  # ended while it was broken off
+    if loop.broken is not None:
+        _end_if_broken(t, x, program, parent, attempt, loop)
+    else:
+        _advance_loop(t, x, program, parent, attempt, loop)
+
+
+def _is_too_large(t: Transition, loop: LoopState) -> bool:
+    return loop.size > t.state.limits.loop_results_bytes_max and t.state.level >= 3
+
+
+def _too_large(t: Transition, program: Program, attempt: Attempt, loop: LoopState) -> StepError:
+    """Better told before the other items have their effects."""
+    text = (
+        f"the results of {loop.done} of {len(loop.items)} items take {loop.size} bytes, and together they may take "
+        f"{t.state.limits.loop_results_bytes_max} (limit loop_results_bytes_max): let the last step of the loop's body "
+        "give only what is needed after it, or null"
+    )
+    return StepError("output_too_large", text, program.last_steps[attempt.segment], retryable=False)
+
+
+def end_loop(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    loop: LoopState,
+    error: StepError,
+    *,
+    at_once: bool = False,
+) -> None:
+    """The loop fails with this error, once what runs in it has ended; `at_once`: writes are stopped too."""
+    _break_loop(t, x, program, scope, attempt, loop, error, at_once=at_once)
+    if attempt.loop is loop:
+        _end_if_broken(t, x, program, scope, attempt, loop)
+
+
+def _end_if_broken(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, loop: LoopState
+) -> None:
+    if loop.broken is not None and loop.running == 0:
+        t.save_loop_progress(x, scope, attempt, loop)
+        t.fail_attempt(x, program, scope, attempt, loop.broken, None, is_loop=True)
+
+
+def _break_loop(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    loop: LoopState,
+    error: StepError,
+    *,
+    at_once: bool,
+) -> None:
+    """More items failed than are tolerated: start no more, stop the others; the loop fails when all have ended."""
+    loop.broken = error
+    body = program.segments[attempt.segment].body
+    iterations = [s for s in (x.scopes or {}).values() if s.body == body and s.path[:-1] == scope.path]
+    for child in iterations:
+        if child.failed is None:
+            child.failed = error
+            for inside in list(t.subtree(x, program, child)):
+                t.stop(x, program, inside, at_once=at_once)
+    for child in iterations:
+        if x.scopes and (child.body, child.path) in x.scopes:
+            t.settle(x, program, child)
+
+
+def subtree(t: Transition, x: Execution, program: Program, scope: LoopBody) -> Iterator[LoopBody]:
+    """A loop body's scope and those of the loops inside it."""
+    yield scope
+    if scope.body not in program.bodies_with_loops or (not scope.unresolved and scope.failed is None):
+        return  # the usual cases, no loops inside and all of them done: many bodies at once must not look at each other
+    for candidate in list((x.scopes or {}).values()):
+        body, path = candidate.body, candidate.path
+        if len(path) <= len(scope.path):
+            continue
+        while len(path) > len(scope.path):
+            body, path = program.scope_of[program.loop_of[body]], path[:-1]
+        if body == scope.body and path == scope.path:
+            yield candidate

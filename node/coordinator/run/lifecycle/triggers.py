@@ -1,0 +1,104 @@
+"""What starts executions by itself, and is told how they end: rows of a table of a feature, such as schedules.
+
+An execution says what has started it (state/starter.py). Before its first step it needs a turn, a slot of its starter's
+own, and then waits for what the starter says; gate.py has both. `State.runs` has the live ones of each row.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.state import Execution, State
+from node.coordinator.state.tables import Rows
+
+if TYPE_CHECKING:
+    from node.coordinator.run.commands.executions import Start
+    from node.coordinator.run.transition import Transition
+
+K = TypeVar("K")
+R = TypeVar("R")
+
+
+class TriggerText(NamedTuple):
+    """Describes a trigger in the explanations of `why` and `doctor`."""
+
+    title: str  # such as "webhook orders"
+    how_to_raise_limit: str = ""
+
+
+class PausedTrigger(NamedTuple):
+    """Describes a trigger that starts nothing because it is paused."""
+
+    tenant: str
+    name: str
+    workflow: str
+    text: str
+    to_change: str
+    is_automatic: bool  # The cluster paused it, not a person.
+
+
+class TriggerOwner(NamedTuple):
+    """Describes a user on whose behalf a trigger starts a workflow."""
+
+    tenant: str
+    workflow: str
+    subject: str
+    title: str  # such as "webhook orders"
+    how_to_take_over: str
+
+
+class TriggerRows(Rows[K, R]):
+    """A table whose rows start executions. Everything here is part of `apply`."""
+
+    __slots__ = ()
+
+    def owner(self, tenant: str, name: str) -> str:
+        """Return the user on whose behalf the row starts executions, or "" if there is none."""
+        return ""
+
+    def claim(
+        self, t: Transition, start: Start, starter: TriggerOrigin, full: str
+    ) -> TriggerOrigin | CommandRefused:
+        """Record the decision about this start: the starter as the execution is to have it, if it is to begin. Refused
+        with the code `skipped` is a decision, too; after any other nothing has changed. `full`: why its workflow takes
+        none now."""
+        raise NotImplementedError
+
+    def accepted(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """Handle the execution that was created after a successful `claim`. It does not have its turn yet."""
+        raise NotImplementedError
+
+    def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
+        """What keeps an execution that has its turn from beginning, for people; "": nothing."""
+        raise NotImplementedError
+
+    def wait_needs_action(self, state: State, x: Execution, starter: TriggerOrigin) -> bool:
+        """Return whether the wait that `waits_for` describes lasts until somebody acts."""
+        return False
+
+    def describe(self, tenant: str, name: str) -> TriggerText:
+        """Return the wording for a trigger, which may have been deleted."""
+        return TriggerText(f"trigger {name}")
+
+    def paused_trigger(self, state: State, key: K) -> PausedTrigger | None:
+        """Return a description of the trigger if it exists and is paused."""
+        return None
+
+    def trigger_owners(self, state: State, key: K) -> list[TriggerOwner]:
+        """Return every user on whose behalf the trigger starts executions now."""
+        return []
+
+    def late(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """Its time is over, and it has not ended."""
+        raise NotImplementedError
+
+    def ended(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """It is terminal."""
+        raise NotImplementedError
+
+
+def trigger_rows_of(state: State, starter: TriggerOrigin) -> TriggerRows[Any, Any]:
+    """The table of the row that has started something."""
+    return cast(TriggerRows[Any, Any], state.more[starter.table])

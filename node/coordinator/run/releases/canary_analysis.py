@@ -1,0 +1,164 @@
+"""What the counts of a release come to. Pure, and part of `apply`: another number here is another rule of it.
+
+Intervals are over all executions that have begun, not over the judged ones: failures come sooner than successes, so
+among the judged ones the younger version would always look worse.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from node.coordinator.prediction.proportions import wilson
+from node.coordinator.state.resources.releases import (
+    HELD,
+    SHARE_SCALE,
+    SLICES,
+    CanaryRelease,
+    OutcomeTally,
+    release_s_max,
+    sum_tallies,
+)
+from node.coordinator.state.state import Execution, State
+from node.tenants import name_of
+
+SLOW_S_MIN: Final = 10.0
+SLOW_TIMES: Final = 3
+BAD_MIN: Final = 3
+"""Bad executions before a release turns back. It is looked at every second, and by the intervals alone an equally good
+version would be turned back twice as often (ADR 0045)."""
+
+GROW, COMPLETE, ROLL_BACK, EXPIRE = "grow", "complete", "turn_back", "expire"
+GIVE_WAY: Final = "give_way"
+"""No verdict: a release with a promise ends for somebody else's change, and nothing is held against its version."""
+WAITS_FOR_ANALYTICS: Final = "the tables, to compare both versions in what was promised"
+"""What such a release waits for last, in each step in which both versions get starts."""
+
+
+class CanaryVerdict(NamedTuple):
+    """`action` "": it stays, and `why` is what it waits for."""
+
+    action: str
+    why: str
+
+
+def bad_rate_interval(tally: OutcomeTally) -> tuple[float, float]:
+    """Of its share of bad ones."""
+    return wilson(tally.bad, _started_count(tally))
+
+
+def slow_after_s(*tallies: OutcomeTally) -> float:
+    """Return the active time above which an execution is too slow; 0 until one of the old version has completed."""
+    took = sum_tallies(tallies).took
+    left = -(-sum(took.values()) * 95 // 100)
+    for ms in sorted(took):
+        left -= took[ms]
+        if left <= 0:
+            return max(SLOW_S_MIN, SLOW_TIMES * ms / 1000)
+    return 0.0
+
+
+def release_tallies(state: State, key: str, release: CanaryRelease) -> tuple[OutcomeTally, OutcomeTally]:
+    """Of the old and the new version, since the release began."""
+    if release.counted is not None:
+        return release.counted
+    slices = [
+        found for each in range(SLICES) if (found := state.release_counts.get((key, release.number, each)))
+    ]
+    old, new = sum_tallies(each.old for each in slices), sum_tallies(each.new for each in slices)
+    old.under_way = len(pending_executions(state, key, release, release.old))
+    new.under_way = len(pending_executions(state, key, release, release.new))
+    return old, new
+
+
+def pending_executions(state: State, key: str, release: CanaryRelease, version: int) -> dict[str, Execution]:
+    """Those of one side that are not judged yet, oldest first."""
+    return state.canary_pending.get((*name_of(key), release.number, version), {})
+
+
+def baseline_tally(release: CanaryRelease, old: OutcomeTally) -> OutcomeTally:
+    """Executions of the same time, which meet the same outages; while these are few, the earlier ones too."""
+    return old if old.judged >= release.terms.judged_min else sum_tallies((old, release.earlier))
+
+
+def verdict_in(state: State, key: str, release: CanaryRelease, now: float) -> CanaryVerdict:
+    """Of a release that has not ended."""
+    old, new = release_tallies(state, key, release)
+    oldest = next(iter(pending_executions(state, key, release, release.new).values()), None)
+    return verdict(
+        release, baseline_tally(release, old), new, now, now if oldest is None else oldest.created_at
+    )
+
+
+def verdict(
+    release: CanaryRelease, old: OutcomeTally, new: OutcomeTally, now: float, oldest_at: float
+) -> CanaryVerdict:
+    """`oldest_at`: when the oldest execution of the new version began that is not judged."""
+    comparison = f"{_describe_tally(new, release.new)}, and {_describe_tally(old, release.old)}"
+    # Without any, the old version counts as with one good execution: else nothing could be surely worse.
+    is_clearly_worse = bad_rate_interval(new)[0] > wilson(old.bad, max(_started_count(old), 1))[1]
+    if is_clearly_worse and new.bad >= min(BAD_MIN, release.terms.judged_min):
+        return CanaryVerdict(ROLL_BACK, comparison)
+    waits_for = _waits_for(release, old, new, now, oldest_at, comparison)
+    if not waits_for:
+        return CanaryVerdict(COMPLETE if release.share == SHARE_SCALE else GROW, comparison)
+    if now >= release.began_at + release_s_max:
+        return CanaryVerdict(EXPIRE, f"after {release_s_max / 86_400:g} days it still waited for {waits_for}")
+    return CanaryVerdict("", waits_for)
+
+
+def _waits_for(
+    release: CanaryRelease,
+    old: OutcomeTally,
+    new: OutcomeTally,
+    now: float,
+    oldest_at: float,
+    comparison: str,
+) -> str:
+    least, due = release.terms.judged_min, release.since + release.terms.every_s
+    if release.status == HELD:
+        return "somebody to let it go on"
+    if new.judged < least:
+        so_far = f"{new.judged} of {least} are judged" + (
+            f", {new.under_way} under way" if new.under_way else ""
+        )
+        return f"executions of version {release.new}: {so_far}" + (
+            "" if _started_count(new) else ", none has started"
+        )
+    if _may_be_worse(old, new, least):
+        return f"a clear difference, or none: {comparison}"
+    if now < due:
+        return "the end of this step's time"
+    # A step must not outrun those that hang. The leader counts them within a second.
+    if oldest_at < due and now < due + max(release.slow_s, SLOW_S_MIN) + 2:
+        return f"the last executions of version {release.new} that began in this step"
+    if release.has_promise and release.share < SHARE_SCALE and release.vouched <= release.step:
+        return WAITS_FOR_ANALYTICS
+    return ""
+
+
+def _may_be_worse(old: OutcomeTally, new: OutcomeTally, least: int) -> bool:
+    """Is the new share of bad ones above the old interval, among the judged or among all? The interval of a few is so
+    wide that anything would pass: then their share itself counts."""
+    for of_old, of_new in ((old.judged, new.judged), (_started_count(old), _started_count(new))):
+        most = wilson(old.bad, of_old)[1] if old.judged >= least else old.bad / max(of_old, 1)
+        if new.bad / of_new > most:
+            return True
+    return False
+
+
+def _started_count(tally: OutcomeTally) -> int:
+    return tally.judged + tally.under_way
+
+
+def _describe_tally(tally: OutcomeTally, version: int) -> str:
+    if not _started_count(tally):
+        return f"version {version} has no executions"
+    kinds = (
+        (tally.failed, "failed"),
+        (tally.dead_letters, "with dead letters"),
+        (tally.terminated, "terminated"),
+        (tally.slow, "too slow"),
+        (tally.refused, "refused for their inputs"),
+    )
+    why = ", ".join([f"{count} {kind}" for count, kind in kinds if count])
+    return f"version {version} has {tally.bad} bad of {_started_count(tally)}" + (f" ({why})" if why else "")

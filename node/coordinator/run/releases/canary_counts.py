@@ -1,0 +1,87 @@
+"""Executions that a label has started during its release are counted for it, each once: in `apply`, so that every
+replica has the counts. Only slices are written to; judge.py sums them up and judges."""
+
+from __future__ import annotations
+
+from sys import intern
+from typing import TYPE_CHECKING
+from zlib import crc32
+
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.resources.releases import SLICES, CanaryRelease, OutcomeTally, ReleaseCounts
+from node.coordinator.state.resources.workflows import LABELS_LEVEL
+from node.coordinator.state.state import Execution, State
+from node.tenants import key_of
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+
+def enrol_in_release(t: Transition, x: Execution, label: str, draw: int) -> None:
+    """Between `accept` and `begin`. `label` "": it was started by its number."""
+    state = t.state
+    if state.level < LABELS_LEVEL:
+        return
+    x.label, x.draw = intern(label), draw
+    if label and state.workflows.releasing:
+        workflow = state.workflows.get(key_of(x.tenant, x.workflow_id))
+        if workflow is None or (release := workflow.release) is None or release.ended_at:
+            return
+        if release.label == label and x.workflow_version in (release.old, release.new):
+            x.release = release.number
+            state.add_canary_pending(x)
+
+
+def exclude_from_release(t: Transition, x: Execution) -> None:
+    """It says nothing of its version any more. Call before that changes."""
+    if x.release:
+        t.state.drop_canary_pending(x)
+        x.release = 0
+
+
+def count_ended(t: Transition, x: Execution) -> None:
+    """It is terminal."""
+    if (found := _take_tally(t, x)) is not None:
+        release, tally = found
+        took_s = active_s(t.state, x, t.now)
+        tally.add_outcome(x.status, took_s or 0.0, release.slow_s)
+        if x.status == "completed" and x.workflow_version == release.old and took_s is not None:
+            tally.add_duration(took_s)
+
+
+def count_dead(t: Transition, x: Execution) -> None:
+    """It has a dead letter."""
+    if (found := _take_tally(t, x)) is not None:
+        found[1].dead_letters += 1
+
+
+def count_slow(t: Transition, x: Execution) -> None:
+    """It has taken too long, and goes on."""
+    if (found := _take_tally(t, x)) is not None:
+        found[1].slow += 1
+
+
+def _take_tally(t: Transition, x: Execution) -> tuple[CanaryRelease, OutcomeTally] | None:
+    """Of one that its release waits for. None: that is over."""
+    state, number, key = t.state, x.release, key_of(x.tenant, x.workflow_id)
+    state.drop_canary_pending(x)
+    x.release = 0
+    workflow = state.workflows.get(key)
+    if (
+        workflow is None
+        or (release := workflow.release) is None
+        or release.number != number
+        or release.ended_at
+    ):
+        return None
+    counts = counts_of(state, key, number, x.id)
+    return release, counts.new if x.workflow_version == release.new else counts.old
+
+
+def counts_of(state: State, key: str, number: int, execution_id: str) -> ReleaseCounts:
+    """Of this execution's slice in a workflow's release, to be changed."""
+    rows, row_key = state.release_counts, (key, number, crc32(execution_id.encode()) % SLICES)
+    if row_key not in rows:
+        rows[row_key] = ReleaseCounts(OutcomeTally(), OutcomeTally())
+    rows.changed[row_key] = None
+    return rows[row_key]

@@ -1,0 +1,266 @@
+"""Dead letters: steps that have failed for good and wait for a person."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.encoded_values import error_for_journal
+from node.coordinator.run.lifecycle.loops import restart_with_edit
+from node.coordinator.run.lifecycle.results import duration_s
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.releases.canary_counts import count_dead
+from node.coordinator.run.retries.failures import with_loop_location
+from node.coordinator.run.retries.in_doubt_writes import leaves_doubt
+from node.coordinator.run.retries.legacy_retries import derive_retry_state
+from node.coordinator.run.retries.retry_tracking import input_replaced, redriven_by_person, resolved_by_person
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.executions import deadletters as dl
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, encode_timings, operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution, PauseInfo, Scope, SegmentPhase, Stage
+from node.language.messages import SegmentResult, StepError
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+_LEGAL_HOLD_EXTENSION_S: Final = 86_400.0
+
+
+def note_failure(t: Transition, program: Program, attempt: Attempt, error: StepError, number: int) -> None:
+    """Remember the last failures where a dead letter may have to show them."""
+    if program.exhausted[attempt.segment] != "fail":
+        failures = attempt.errors = attempt.errors or []
+        failures.append(dl.failure_of(error, number, t.now))
+        del failures[: -dl.RECENT_ERRORS_MAX]
+
+
+def create_dead_letter(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError,
+    result: SegmentResult | None,
+) -> bool:
+    """The step waits as a dead letter, if its policy says so and there is room. False: it fails."""
+    kind = program.exhausted[attempt.segment]
+    if kind == "fail":
+        return False
+    letters, limits = t.state.deadletters, t.state.limits.dead_letters
+    segment, path = attempt.segment, scope.path
+    number = t.read_external(LookupKind.LETTER, _next_number, x, scope, attempt)
+    if not isinstance(number, int):
+        count = float(number[0])
+        refused = JournalEntry(
+            EntryKind.NO_LETTER, t.now, segment, path, error=error_for_journal(x, error), number=count
+        )
+        t.add_journal_entry(x, program, scope, refused)
+        return False
+    if x.release:
+        count_dead(t, x)
+    t.note_failure(program, attempt, error, attempt.failures + 1)
+    failures, attempt.errors = attempt.errors or [], None
+    step = program.last_steps[segment] if error.node is None else error.node
+    expires = t.now + limits.keep_s if kind == dl.DEAD_LETTER and limits.keep_s > 0 else 0.0
+    letter = dl.DeadLetter(
+        number=number,
+        kind=kind,
+        execution_id=x.id,
+        segment=segment,
+        path=path,
+        step=step,
+        step_type=program.plan.step_types[program.segments[segment].steps[-1]],
+        queue=program.queues[segment],
+        workflow_id=x.workflow_id,
+        workflow_version=x.workflow_version,
+        tenant=x.tenant,
+        error=error,
+        errors=failures,
+        attempts=attempt.failures + 1,
+        generation=attempt.generation,
+        at=t.now,
+        expires=expires,
+        fingerprint=dl.fingerprint_of(x.workflow_id or x.plan.hex(), step, error.code, error.message),
+    )
+    letters.add(letter)
+    dead = JournalEntry(
+        EntryKind.DEAD,
+        t.now,
+        segment,
+        path,
+        attempt.failures + 1,
+        encode_timings(result.timings) if result is not None and result.timings else None,
+        error_for_journal(x, error),
+        dl.letter_id(letter.number),
+        duration_s(result) if result is not None else 0.0,
+        attempt.take_used(),
+        node=attempt.take_node(),
+        waits=attempt.take_waits(),
+    )
+    t.add_journal_entry(x, program, scope, dead)
+    attempt.dead = letter.number
+    attempt.number += 1
+    attempt.expires = 0.0
+    attempt.wall = False
+    attempt.due = expires
+    t.park(x, scope, attempt, Stage.DEAD)
+    t.suspend_timeout(x)
+    if kind == dl.PAUSE and x.paused is None:
+        why = f"step {step}: {error.message}"[: dl.MESSAGE_CHARS_MAX]
+        x.journal.append(operation_entry(t.now, "execution_paused", by=dl.BY_POLICY, reason=why))
+        t.pause(x, program, PauseInfo(t.now, dl.BY_POLICY, why))
+    return True
+
+
+def _next_number(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> int | tuple[int]:
+    letters = t.state.deadletters
+    if len(letters) < t.state.limits.dead_letters.count_max:
+        return letters.next_number()
+    letters.totals.refused += 1
+    return (len(letters),)
+
+
+def _unpause_after(t: Transition, x: Execution, program: Program, letter: dl.DeadLetter) -> None:
+    """Where a step's policy has paused the execution, it goes on when no such step waits any more."""
+    if letter.kind != dl.PAUSE or x.paused is None or x.paused.by != dl.BY_POLICY or x.ending or x.status:
+        return
+    if all(other.kind != dl.PAUSE for other in t.state.deadletters.of_execution(x.id)):
+        x.journal.append(operation_entry(t.now, "execution_resumed", by=dl.BY_POLICY))
+        t.unpause(x, program)
+
+
+def take_dead_letter(
+    t: Transition, x: Execution, scope: Scope, attempt: Attempt, *, fired: bool = False
+) -> dl.DeadLetter:
+    """The wait is over: no letter any more."""
+    t.unpark(x, scope, attempt, fired=fired)
+    letter = t.state.deadletters.remove(attempt.dead)
+    attempt.dead = 0
+    t.resume_timeout(x)
+    return letter
+
+
+def redrive_dead_letter(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    edited: bytes | None,
+    *,
+    keeps_key: bool = False,
+) -> None:
+    """Run the step again, and count its attempts from the start.
+
+    The step gets a new idempotency key if its input is `edited` (which the caller has checked), or if it is not in
+    doubt. A migration passes `keeps_key`, because it must not change any key.
+    """
+    derive_retry_state(t.state, x, program)
+    letter = t.take_dead_letter(x, scope, attempt)
+    t.state.deadletters.totals.redriven += 1
+    attempt.failures = attempt.losses = attempt.lost = 0
+    attempt.heartbeat = None
+    attempt.is_unsure = edited is None and leaves_doubt(t.state.level, program, attempt, letter.error)
+    if x.retry_state is not None and not keeps_key:
+        redriven_by_person(x, program, attempt.segment, scope.path)
+    if not attempt.is_unsure and not keeps_key:
+        attempt.generation += 1
+    elif keeps_key and not attempt.generation:
+        t.note_doubt(x, program, scope, attempt, None)  # nothing else says that it has been tried
+    if edited is not None:
+        t.drop_edit(x, attempt)
+        t.count_bytes(x, len(edited))
+        t.retain_payloads(x, edited)
+        attempt.edited = edited
+        input_replaced(x, program, attempt.segment, scope.path)
+        restart_with_edit(t, x, program, scope, attempt.segment)
+    generation = float(attempt.generation if attempt.edited is None else -attempt.generation)
+    _record_letter(t, x, program, scope, letter, EntryKind.REDRIVEN, generation)
+    _unpause_after(t, x, program, letter)
+    t.add_journal_entry(
+        x, program, scope, JournalEntry(EntryKind.SCHEDULED, t.now, attempt.segment, scope.path, 1)
+    )
+    t.make_ready_again(x, program, scope, attempt)
+
+
+def resolve_dead_letter(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, value: bytes
+) -> None:
+    """The step is done with this value as its result; that this is sound was checked."""
+    letter = t.take_dead_letter(x, scope, attempt)
+    t.state.deadletters.totals.resolved += 1
+    segment = attempt.segment
+    step = program.segments[segment].steps[-1]
+    _record_letter(t, x, program, scope, letter, EntryKind.RESOLVED, 0.0)
+    _unpause_after(t, x, program, letter)
+    t.drop_edit(x, attempt)
+    t.count_bytes(x, len(value) - len(scope.outputs.get(step, b"")))
+    t.retain_payloads(x, value)
+    scope.outputs[step] = value
+    resolved_by_person(x, program, segment, scope.path)
+    t.close(x, program, scope, segment, SegmentPhase.DONE)
+    t.propagate_resolution(x, program, scope, segment, (), by_default=True)
+    if scope.unresolved == 0:
+        t.scope_done(x, program, scope)
+
+
+def expire_dead_letter(t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt) -> None:
+    """Its time is over. One that is held gets another day."""
+    if not t.read_external(
+        LookupKind.HOLD, lambda t, x, *_: bool(t.state.holds.of_execution(x)) or None, x, scope, attempt
+    ):
+        t.purge_dead_letter(x, program, scope, attempt, by_age=True)
+        return
+    letters = t.state.deadletters.letters
+    attempt.due = t.now + min(
+        t.state.limits.dead_letters.keep_s or _LEGAL_HOLD_EXTENSION_S, _LEGAL_HOLD_EXTENSION_S
+    )
+    letters[attempt.dead] = replace(letters[attempt.dead], expires=attempt.due)
+    t.fx.timers.append(TimerSet(TimerKey(x.id, attempt.segment, scope.path, attempt.number), attempt.due))
+
+
+def purge_dead_letter(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, *, by_age: bool = False
+) -> None:
+    """The step fails after all, with the error that it had."""
+    letter = t.take_dead_letter(x, scope, attempt, fired=by_age)
+    totals = t.state.deadletters.totals
+    if by_age:
+        totals.expired += 1
+    else:
+        totals.purged += 1
+    _record_letter(t, x, program, scope, letter, EntryKind.PURGED, float(by_age))
+    t.note_doubt(x, program, scope, attempt, letter.error)
+    number, error = attempt.failures + 1, error_for_journal(x, letter.error)
+    t.add_journal_entry(
+        x,
+        program,
+        scope,
+        JournalEntry(EntryKind.FAILED, t.now, attempt.segment, scope.path, number, error=error),
+    )
+    t.drop_edit(x, attempt)
+    t.close(x, program, scope, attempt.segment, SegmentPhase.FAILED)
+    t.fail_scope(x, program, scope, with_loop_location(t, program, scope, letter.error, letter.step))
+    _unpause_after(t, x, program, letter)
+
+
+def _record_letter(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    letter: dl.DeadLetter,
+    kind: EntryKind,
+    number: float,
+) -> None:
+    text = dl.letter_id(letter.number)
+    at = letter.segment, letter.path, letter.attempts
+    t.add_journal_entry(
+        x,
+        program,
+        scope,
+        JournalEntry(kind, t.now, *at, error=error_for_journal(x, letter.error), text=text, number=number),
+    )

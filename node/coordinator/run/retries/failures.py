@@ -1,0 +1,368 @@
+"""A step fails, or its worker is lost: another attempt, an error port, a dead letter, or the end."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.encoded_values import RECEIVED, error_for_journal, item_text, truncate_error
+from node.coordinator.run.lifecycle.classification import record_host_of_lost_attempt
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.retries.in_doubt_writes import is_still_unreachable, leaves_doubt
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.feature_levels import LEVEL_0_23, TEMPLATES_LEVEL
+from node.coordinator.state.state import Attempt, Execution, Scope, SegmentPhase, Stage, size_of
+from node.language import codec
+from node.language.messages import RetryPolicy, SegmentPlan, SegmentResult, StepError
+from node.language.mocks.sample_steps import ENDS_TEST_RUN
+from node.language.v2.steps.control import error_value
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+HANDED_OVER: Final = "handed_over"
+"""The code of a loss that was planned, as its node leaves: it counts against no limit. From feature level 14 on."""
+_UNKNOWN_OUTCOME_TEXT: Final = "it is not known whether the step took effect"
+_ITEM_CHARS_MAX: Final = 1000
+"""Of the item in an error that a runner reports; sealed, its beginning takes some 400."""
+RETRY_AFTER_S_MAX: Final = 86_400
+"""The longest delay that a service can request. It covers a daily quota. Changing it changes a rule of `apply`."""
+_HTTP_RETRY_AFTER_S_MAX: Final = 3600.0
+"""Release 0.22.0 promises that an `http` step waits no longer than this, or than the policy's `max_interval_s`."""
+_IN_DOUBT_RETRY_POLICY: Final = RetryPolicy(max_attempts=5, initial_interval_s=0.5, jitter=0.25)
+"""Of a repeatable write without an answer, beside the attempts of its policy: they outlast a server's restart."""
+
+
+def fail_attempt(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError,
+    result: SegmentResult | None,
+    *,
+    is_loop: bool = False,
+) -> None:
+    """The attempt (no longer active) failed: another one follows if the policy allows, else the step has failed."""
+    policy = program.retries[attempt.segment]
+    is_repeatable = program.segments[attempt.segment].repeatable
+    is_unreachable = is_repeatable and is_still_unreachable(attempt, error)
+    t.note_error(x, program, scope, attempt, error)
+    if (
+        is_repeatable
+        and attempt.lost < _IN_DOUBT_RETRY_POLICY.max_attempts
+        and error.retryable
+        and (error.code == "outcome_unknown" or is_unreachable)
+        and error.type not in policy.non_retryable
+        and error.code not in policy.non_retryable
+    ):
+        attempt.lost += 1
+        attempt.is_unsure = True
+        t.note_failure(program, attempt, error, attempt.failures + 1)
+        delay = retry_delay_s(_IN_DOUBT_RETRY_POLICY, attempt.lost, _chance(t, x, scope, attempt))
+        if t.state.level >= LEVEL_0_23:
+            delay += _requested_delay_s(result)
+        _retry(t, x, program, scope, attempt, error, delay, attempt.failures + 1)
+        return
+    attempt.failures += 1
+    if attempt.failures >= policy.max_attempts or not may_retry(policy, error):
+        attempt.failures -= 1
+        if is_unreachable:
+            error = replace(
+                error, code="outcome_unknown", message=f"{_UNKNOWN_OUTCOME_TEXT}: {error.message}"
+            )
+            result = result and replace(result, error=error)
+        t.fail_permanently(x, program, scope, attempt, error, result, is_loop=is_loop)
+        return
+    delay = retry_delay_s(policy, attempt.failures, _chance(t, x, scope, attempt))
+    if requested_s := _requested_delay_s(result):
+        step_types = [program.plan.step_types[step] for step in program.segments[attempt.segment].steps]
+        if t.state.level < LEVEL_0_23 or "http" in step_types:
+            delay = max(delay, min(requested_s, policy.max_interval_s, _HTTP_RETRY_AFTER_S_MAX))
+        else:  # The policy's delay is added, so that its jitter spreads steps that were all told the same time.
+            delay += requested_s
+    t.note_failure(program, attempt, error, attempt.failures)
+    attempt.is_unsure = is_unreachable or leaves_doubt(t.state.level, program, attempt, error)
+    _retry(t, x, program, scope, attempt, error, delay, attempt.failures)
+
+
+def _requested_delay_s(result: SegmentResult | None) -> int:
+    """Return the delay that the service requested before the next attempt, or 0."""
+    return 0 if result is None else min(max(result.retry_after_s, 0), RETRY_AFTER_S_MAX)
+
+
+def _chance(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> float:
+    return t.read_external(LookupKind.CHANCE, _draw, x, scope, attempt)
+
+
+def _draw(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> float:
+    return t.draw()
+
+
+def _retry(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError,
+    delay_s: float,
+    failed: int,
+) -> None:
+    if attempt.resume is not None and not attempt.resume.startswith(RECEIVED):
+        # a wait step waits anew; but a signal was acknowledged, and comes only once
+        t.save_outcome(x, scope, attempt)
+    attempt.expires = 0.0
+    attempt.wall = False
+    attempt.due = t.now + delay_s
+    t.add_journal_entry(
+        x,
+        program,
+        scope,
+        JournalEntry(
+            EntryKind.ATTEMPT_FAILED,
+            t.now,
+            attempt.segment,
+            scope.path,
+            failed,
+            error=error_for_journal(x, error),
+            number=attempt.due,
+            usage=attempt.take_used(),
+            node=attempt.take_node(),
+            waits=attempt.take_waits(),
+        ),
+    )
+    attempt.number += 1
+    t.park(x, scope, attempt, Stage.BACKOFF)
+
+
+def lose(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError,
+    *,
+    at_fault: bool,
+) -> None:
+    """The worker of the active attempt is gone, and it may have run.
+
+    A write is in doubt: `outcome_unknown`, followed by another attempt only if it is repeatable, or if its policy has
+    one left.
+    Anything else is handed out again, unless it keeps taking runners with it.
+    """
+    t.leave_active(x, program, attempt)
+    record_host_of_lost_attempt(t, x, program, attempt.segment)
+    if x.ending or t.is_doomed(x, program, scope):
+        t.note_error(x, program, scope, attempt, None)
+        t.note_doubt(x, program, scope, attempt, None)
+        t.report_late(x, program, scope, attempt, SegmentResult({}, (), None, {}, error))
+        return
+    node = program.last_steps[attempt.segment]
+    if program.writes[attempt.segment]:
+        text = f"{_UNKNOWN_OUTCOME_TEXT}: {error.message}"
+        t.fail_attempt(x, program, scope, attempt, StepError("outcome_unknown", text, node), None)
+        t.enforce_journal_limit(x, program)
+        return
+    attempt.losses += at_fault
+    attempt.lost += error.code != HANDED_OVER
+    limits = t.state.limits
+    if attempt.losses >= limits.runner_kills_max or attempt.lost >= limits.losses_max:
+        ended = attempt.losses >= limits.runner_kills_max
+        what = f"ended its runner {attempt.losses} times" if ended else f"was lost {attempt.lost} times"
+        text = f"the task {what}: {error.message}"
+        t.fail_permanently(
+            x, program, scope, attempt, StepError(error.code, text, node, retryable=False), None
+        )
+        return
+    _retry_immediately(t, x, program, scope, attempt, error)
+
+
+def give_more_memory(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
+) -> bool:
+    """A pure or read step that had too little goes again with twice as much, up to its `memory_max`. That uses up no
+    retry. False: this failure is none of these."""
+    requested, size = program.resources[attempt.segment], size_of(program, attempt)
+    if requested is None or size is None or error.code != "out_of_memory":
+        return False
+    if program.writes[attempt.segment] or size.memory >= requested.memory_max:
+        return False
+    attempt.memory = min(2 * size.memory, requested.memory_max)
+    _retry_immediately(t, x, program, scope, attempt, error)
+    return True
+
+
+def _retry_immediately(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError
+) -> None:
+    t.add_journal_entry(
+        x,
+        program,
+        scope,
+        JournalEntry(
+            EntryKind.ATTEMPT_FAILED,
+            t.now,
+            attempt.segment,
+            scope.path,
+            attempt.failures + 1,
+            error=error_for_journal(x, error),
+            usage=attempt.take_used(),
+            node=attempt.take_node(),
+            waits=attempt.take_waits(),
+        ),
+    )
+    t.note_failure(program, attempt, error, attempt.failures + 1)
+    t.make_ready_again(x, program, scope, attempt)
+
+
+def fail_permanently(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError,
+    result: SegmentResult | None,
+    *,
+    is_loop: bool = False,
+) -> None:
+    """No further attempt follows: an error port takes it, or a dead letter, or its scope fails."""
+    error = with_loop_location(t, program, scope, error, error.node or program.last_steps[attempt.segment])
+    plan = program.segments[attempt.segment]
+    # only the last step of a segment has error edges; a loop is the first of its segment
+    blamed = program.last_steps[attempt.segment]
+    is_its_own = (len(plan.steps) == 1 or t.state.level < 8) if is_loop else error.node in (None, blamed)
+    ends_test_run = error.type == ENDS_TEST_RUN and t.state.level >= TEMPLATES_LEVEL
+    is_handled = bool(plan.error_edges) and is_its_own and not ends_test_run
+    if result is not None and attempt.resume is not None and attempt.resume.startswith(RECEIVED):
+        # The steps failed on this signal, so a manual retry waits for a corrected one.
+        t.drop_resume(x, attempt)
+    t.save_outcome(x, scope, attempt)
+    if not is_handled and t.create_dead_letter(x, program, scope, attempt, error, result):
+        return
+    t.note_doubt(x, program, scope, attempt, error)
+    if result is not None:
+        t.record_end(x, program, scope, attempt, result, EntryKind.FAILED)
+    else:
+        failed = JournalEntry(
+            EntryKind.FAILED,
+            t.now,
+            attempt.segment,
+            scope.path,
+            attempt.failures + 1,
+            error=error_for_journal(x, error),
+            usage=attempt.take_used(),
+            node=attempt.take_node(),
+            waits=attempt.take_waits(),
+        )
+        t.add_journal_entry(x, program, scope, failed)
+    t.drop_edit(x, attempt)
+    if is_handled:
+        if result is not None and result.state is not None and t.state.level >= 7:
+            t.store_shared_state(x, scope, result.state)
+        _handle_failure(t, x, program, scope, attempt, error, plan)
+        return
+    t.close(x, program, scope, attempt.segment, SegmentPhase.FAILED)
+    t.fail_scope(x, program, x if ends_test_run else scope, error)
+
+
+def _handle_failure(
+    t: Transition,
+    x: Execution,
+    program: Program,
+    scope: Scope,
+    attempt: Attempt,
+    error: StepError,
+    plan: SegmentPlan,
+) -> None:
+    """The step has an error port or a guard: its failure becomes its output, and only those edges are live."""
+    step = plan.steps[-1]
+    error = truncate_error(error)
+    value = error_value(
+        program.plan.step_ids[step],
+        code=error.code,
+        message=error.message,
+        type=error.type,
+        attempts=attempt.failures + 1,
+        # of what failed in the loop that this step is
+        item=error.item if len(error.path) > len(scope.path) else "",
+        place=error.place if len(error.path) > len(scope.path) else "",
+    )
+    encoded = codec.encode(value)
+    t.count_bytes(x, len(encoded) - len(scope.outputs.get(step, b"")))
+    scope.outputs[step] = encoded
+    t.close(x, program, scope, attempt.segment, SegmentPhase.DONE)
+    t.propagate_resolution(x, program, scope, attempt.segment, plan.error_edges, by_default=False)
+    if scope.unresolved == 0:
+        t.scope_done(x, program, scope)
+
+
+def with_loop_location(
+    t: Transition, program: Program, scope: Scope, error: StepError, step: str
+) -> StepError:
+    """The error with the item of the loop for which the step ran, if it does not say so already."""
+    if scope.body == 0 or error.path or t.state.level < 2:
+        return error
+    item = error.item if len(error.item) <= _ITEM_CHARS_MAX else ""
+    return replace(
+        error,
+        item=item or item_text(scope.item),
+        path=scope.path,
+        place=format_loop_location(program, scope.body, scope.path, step),
+    )
+
+
+def format_loop_location(program: Program, body: int, path: tuple[int, ...], step: str) -> str:
+    """A step in a loop's body with the items for which it ran: `share[137]`, `orders[2].share[7]`."""
+    parts = [f"{step}[{path[-1]}]"]
+    for index in reversed(path[:-1]):
+        loop = program.loop_of[body]
+        body = program.scope_of[loop]
+        parts.append(f"{program.plan.step_ids[program.segments[loop].steps[0]]}[{index}]")
+    return ".".join(reversed(parts))
+
+
+def fail_scope(t: Transition, x: Execution, program: Program, scope: Scope, error: StepError) -> None:
+    """A failure that nothing handles: the execution ends, or the loop body around it."""
+    if isinstance(scope, Execution):
+        t.end(x, program, "failed", _execution_error(program, error))
+        return
+    scope.failed = error
+    for inside in list(t.subtree(x, program, scope)):
+        t.stop(x, program, inside)
+    t.settle(x, program, scope)
+
+
+def retry_delay_s(policy: RetryPolicy, failures: int, chance: float) -> float:
+    """Wait before the attempt that follows failure number `failures` (from 1); `chance` is in [0, 1).
+
+    Exponential, capped, and `jitter` of it random: 1.0 is full jitter, from 0 to the whole delay.
+    """
+    if policy.backoff == "linear":
+        ceiling = min(policy.max_interval_s, policy.initial_interval_s * failures)
+    else:
+        exponent = min(failures - 1, 64)  # beyond, the cap has long decided
+        ceiling = min(policy.max_interval_s, policy.initial_interval_s * policy.multiplier**exponent)
+    return ceiling * (1.0 - policy.jitter) + ceiling * policy.jitter * chance
+
+
+def may_retry(policy: RetryPolicy, error: StepError) -> bool:
+    """Whether the policy lets another attempt follow this error, if any are left."""
+    if not error.retryable or error.code in policy.non_retryable or error.type in policy.non_retryable:
+        return False
+    return not policy.retry_on or any(part in error.code or part in error.message for part in policy.retry_on)
+
+
+def _execution_error(program: Program, error: StepError) -> StepError:
+    """The error of the execution that a step's failure makes; level 1 has the original's text."""
+    if program.level != 1 or error.node is None:
+        return error
+    prefix = f"error executing node {error.node}: "
+    if error.message.startswith(prefix):
+        return error
+    return StepError(error.code, prefix + error.message, error.node, error.retryable, error.type)

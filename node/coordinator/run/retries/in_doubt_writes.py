@@ -1,0 +1,159 @@
+"""Idempotency keys and in-doubt writes.
+
+A write keeps its idempotency key for as long as it may have taken effect. It gets a new key only when it runs again
+after every attempt was definitely refused, because the service would repeat its stored refusal under the old key.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.run.retries.retry_tracking import retry_state_of
+from node.coordinator.run.retries.write_errors import UNKNOWN_OUTCOME, may_have_taken_effect
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import InDoubtWrite, place_key
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.state import Attempt, Execution, LoopBody, Scope
+from node.language.messages import StepError
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+_NOT_SENT: Final = frozenset(
+    {
+        "limit_exceeded",
+        "no_leader",
+        "not_taken",
+        "payload_lost",
+        "plan_unavailable",
+        "pool_closed",
+        "runner_died",
+        "runner_hung",
+        "runner_replaced",
+        "schedule_to_start",
+        "seal_broken",
+        "task_too_large",
+        "task_unreadable",
+        "url_refused",
+    }
+)
+"""Codes of attempts that did not get as far as the other side: they say nothing of those before. Nor does a status such
+as 503, which often comes from something in front of it."""
+_REQUEST_NOT_BUILT: Final = frozenset(
+    {
+        "erased",
+        "expression",
+        "expression_limit",
+        "http_client_unknown",
+        "http_not_allowed",
+        "invalid_data",
+        "no_case",
+        "no_http_client",
+        "no_input",
+        "secret_denied",
+        "secret_missing",
+        "secret_place_invalid",
+        "secret_unusable",
+        "step_refused",
+        "store_unknown",
+        "subject_invalid",
+        "unknown_step_type",
+        "wrong_type",
+    }
+)
+"""The same from feature level 10 on: after a migration a step may fail to make the request that it has sent before."""
+_NOT_CONNECTED: Final = frozenset(
+    {
+        "address_refused",
+        "connection_failed",
+        "connection_missing",
+        "host_not_started",
+        "key_missing",
+        "package_missing",
+    }
+)
+"""The same from feature level 11 on, of the steps of packages."""
+
+
+def leaves_doubt(level: int, program: Program, attempt: Attempt, error: StepError) -> bool:
+    """Return whether a write may have taken effect under the attempt's key, after its last try ended with `error`."""
+    if level >= LEVEL_0_23 and program.writes[attempt.segment]:
+        return attempt.is_unsure or may_have_taken_effect(error, program.last_steps[attempt.segment])
+    return left_doubt_before_0_23(level, attempt.is_unsure, error)
+
+
+def left_doubt_before_0_23(level: int, was_in_doubt: bool, error: StepError) -> bool:
+    """The rule of feature levels below 20, in which a later refusal could end the doubt."""
+    is_silent = (
+        error.code in _NOT_SENT
+        or (error.code == "http_status" and error.retryable)
+        or (error.code in _REQUEST_NOT_BUILT and level >= 10)
+        or (error.code in _NOT_CONNECTED and level >= 11)
+    )
+    return level >= 3 and (error.code in UNKNOWN_OUTCOME or (was_in_doubt and is_silent))
+
+
+def is_still_unreachable(attempt: Attempt, error: StepError) -> bool:
+    """Nobody knows what came of a repeatable write, and its repetition has not found out: it has not reached the other
+    side, or has let an exception through, which may be that of a broken socket."""
+    return attempt.is_unsure and (
+        error.code in _NOT_CONNECTED
+        or error.code == "store_unavailable"
+        or error.type == "ConnectionFailed"
+        or (error.code == "step_failed" and error.type not in ("", "StepFailed"))
+    )
+
+
+def has_used_its_key(x: Execution, attempt: Attempt) -> bool:
+    """May an attempt that waits for its next try have been sent before? A migration redrives under the same key."""
+    return bool(attempt.failures or attempt.is_unsure or (attempt.generation and x.migrated is not None))
+
+
+def key_suffix(x: Execution, program: Program, scope: Scope, attempt: Attempt) -> str:
+    """Return the part of an attempt's idempotency key that follows the step ID and the loop path."""
+    write = in_doubt_write(x, program, scope, attempt.segment)
+    if write is not None:
+        return write.key_suffix
+    suffix = scope.doubts.get(attempt.segment) if scope.doubts else None
+    if suffix is None:
+        suffix = f":g{x.generation}" if x.generation else ""
+        if isinstance(scope, LoopBody) and scope.loop_edits:
+            suffix += f":e{scope.loop_edits}"
+    return f"{suffix}:r{attempt.generation}" if attempt.generation else suffix
+
+
+def in_doubt_write(x: Execution, program: Program, scope: Scope, segment: int) -> InDoubtWrite | None:
+    """Return the record of the segment's write if that write is in doubt."""
+    if x.retry_state is None:
+        return None
+    return x.retry_state.in_doubt.get(place_key(program.last_steps[segment], scope.path))
+
+
+def note_error(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError | None
+) -> None:
+    """Record a write as in doubt unless its error proves a refusal. `error` is None if the attempt was interrupted."""
+    if t.state.level < LEVEL_0_23 or not program.writes[attempt.segment]:
+        return
+    if error is None or leaves_doubt(t.state.level, program, attempt, error):
+        step = program.last_steps[attempt.segment]
+        write = InDoubtWrite(step, scope.path, key_suffix(x, program, scope, attempt))
+        retry_state_of(x).in_doubt[place_key(step, scope.path)] = write
+        attempt.is_unsure = True
+
+
+def note_doubt(
+    t: Transition, x: Execution, program: Program, scope: Scope, attempt: Attempt, error: StepError | None
+) -> None:
+    """Store the key of a write whose attempts end, if a retry must use it again.
+
+    `error` is that of the last attempt, or None if the step is stopped before its next attempt.
+    """
+    if t.state.level < 3 or not program.writes[attempt.segment]:
+        return
+    if error is None or leaves_doubt(t.state.level, program, attempt, error):
+        suffix = key_suffix(x, program, scope, attempt)
+        scope.doubts = scope.doubts or {}
+        scope.doubts[attempt.segment] = suffix
+    elif scope.doubts:
+        scope.doubts.pop(attempt.segment, None)

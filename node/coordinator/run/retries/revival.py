@@ -1,0 +1,60 @@
+"""Brings an ended execution back from its record, for `retry` and for a retried `sub_workflow` step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import chain
+from typing import TYPE_CHECKING, Any
+
+from node.coordinator.run.lifecycle.classification import why_keys_unusable
+from node.coordinator.run.retries.legacy_retries import derive_retry_state, with_retry_state
+from node.coordinator.run.retries.loop_progress import is_loop, lost_progress, would_repeat
+from node.coordinator.run.retries.retry_tracking import AnyEntry, belongs_to
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.retry_state import RetryState
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.state import Execution, Scope, State, StoredDefinition, values_of
+
+if TYPE_CHECKING:
+    from node.coordinator.run.transition import Transition
+
+
+def why_values_are_gone(state: State, x: Execution, *more: bytes) -> str:
+    """Return why the execution's values can no longer be used, or "" if they can."""
+    return state.payloads.reference_problem(x.tenant, *more, *values_of(x)) or why_keys_unusable(
+        state, x.key_rows or ()
+    )
+
+
+def why_writes_would_repeat(
+    state: State, x: Execution, program: Program, runs_again: Callable[[AnyEntry], bool] = lambda _: True
+) -> str:
+    """Return why running the selected steps again could repeat a write, or "" if it could not."""
+    entries = with_retry_state(state, x, program).retry_state or RetryState()
+    return next(
+        (lost_progress(loop.step).message for loop in entries.lost_loops.values() if runs_again(loop)), ""
+    )
+
+
+def loop_has_written(state: State, x: Execution, program: Program, scope: Scope, segment: int) -> bool:
+    """Return whether the segment is a failed loop that may have had an effect, so that its input cannot be edited.
+
+    Below feature level 20, an iteration with a failed child or a 504 left no progress, so the retry state counts too.
+    """
+    if state.level < LEVEL_0_23 or not program.has_effects[segment] or not is_loop(program, segment):
+        return False
+    if would_repeat(x, program, scope, segment):
+        return True
+    entries = with_retry_state(state, x, program).retry_state or RetryState()
+    found = chain[AnyEntry](entries.in_doubt.values(), entries.children.values(), entries.lost_loops.values())
+    return any(map(belongs_to(program, segment, scope.path), found))
+
+
+def revive(t: Transition, x: Execution, definition: StoredDefinition, about: dict[str, Any]) -> None:
+    """Make a decoded record a running execution again. No step runs until the caller starts it."""
+    t.record_previous(x, is_migration=False)
+    derive_retry_state(t.state, x, definition.program)
+    x.generation += 1
+    t.make_live(x, definition)
+    x.journal.append(operation_entry(t.now, "execution_retried", **about, generation=x.generation))

@@ -1,0 +1,38 @@
+"""Where a member may stand: it keeps its region, a witness stays one, and there are `regions_max` regions. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.refusal import Refusal
+from node.language.policies.regions import regions_max
+from node.sites import check_site, describe_site_conflict, site_of
+
+SITE_REFUSED: Final = "member_site"
+
+
+def check_member_site(members: Mapping[str, ClusterMember], member: ClusterMember) -> None:
+    """Of one that joins or reports. Raises Refusal."""
+    try:
+        check_site(member.labels, role=member.role, slots=member.slots)
+    except ValueError as error:
+        raise Refusal(SITE_REFUSED, f"node {member.id}: {error}") from None
+    site, known = site_of(member.labels), members.get(member.id)
+    if known is not None:
+        before = site_of(known.labels)
+        if len(members) == 1 and not site.is_witness:  # recovered from a witness's log: somebody has to lead
+            before = before._replace(is_witness=False)
+        if why := describe_site_conflict(f"node {member.id}", before, site):
+            raise Refusal(SITE_REFUSED, why)
+    if not site.region:
+        return
+    regions = {site_of(each.labels).region for each in members.values()} - {""}
+    if site.region not in regions and len(regions) >= regions_max:
+        raise Refusal(
+            SITE_REFUSED,
+            f"node {member.id} names the region {site.region}, and the cluster has {len(regions)} already (limit: "
+            f"regions_max={regions_max}): {', '.join(sorted(regions))}. Give it one of these with --region, or remove "
+            "all members of one first",
+        )

@@ -1,0 +1,411 @@
+"""A ControlPlan turned into the tables that the run rule walks.
+
+Built once per definition, shared by all its executions, never changed. Nothing here knows an execution.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, NamedTuple
+
+from node.language.messages import BodyPlan, Concurrency, ControlPlan, RetryPolicy, SegmentPlan
+from node.language.policies.policy import uses_item
+
+_ONE_ATTEMPT: Final = RetryPolicy(max_attempts=1)
+
+_NOT_REPEATABLE: Final = frozenset({"approval", "sub_workflow", "wait_signal"})
+
+UNKNOWN_COST_S: Final = 60.0
+"""Of a segment that has not run yet: it may take long."""
+UNKNOWN_OCCUPIED_S: Final = 0.125
+"""What it is charged meanwhile."""
+OVERHEAD_S: Final = 0.00005
+"""Of a task beside its steps."""
+_COST_DECAY: Final = 0.9
+"""Of the old cost when a task took less; one that took more counts at once."""
+
+
+class SlotRule(NamedTuple):
+    """`concurrency` of a step. `key`: index in `Program.keys`, -1: the step's own, under `name`."""
+
+    key: int
+    name: str
+    most: int
+    on_full: str
+    scope: str | None = None
+    item_key: str = ""  # the key expression if it reads `item`; `key` is then -1
+
+
+class RateRule(NamedTuple):
+    """`rate` of a step: no window of `window_s` has more than `burst` beginnings."""
+
+    key: int
+    name: str
+    burst: int
+    window_s: float
+    item_key: str = ""
+
+
+class ShareRule(NamedTuple):
+    """`fairness` of a step. `key` -1: the tenant."""
+
+    key: int
+    weight: float
+    item_key: str = ""
+
+
+def key_expressions(plan: ControlPlan) -> tuple[str, ...]:
+    """Return the distinct key expressions that are evaluated when an execution starts (values/policy_keys.py)."""
+    policies = [segment.policy for segment in plan.segments if segment.policy is not None]
+    found = [part for p in policies for part in (p.fairness, p.concurrency, p.rate)]
+    parts = [part for part in (plan.concurrency, plan.rate, *found) if part is not None]
+    return tuple(
+        dict.fromkeys([part.key for part in parts if part.key is not None and not uses_item(part.key)])
+    )
+
+
+def _item_key(text: str | None) -> str:
+    return text if text is not None and uses_item(text) else ""
+
+
+class OutEdge(NamedTuple):
+    """An edge as its source sees it."""
+
+    number: int  # plan-wide
+    target: int
+    flow: bool  # can activate its target; an order edge only delays it
+    live_by_default: bool
+
+
+class Program:
+    """Lookup tables of one plan. Segments are numbered plan-wide, `local` is a segment's place in its scope."""
+
+    __slots__ = (
+        "awaits",
+        "bodies",
+        "bodies_with_loops",
+        "chooses",
+        "costs_s",
+        "destinations",
+        "edges_out",
+        "exhausted",
+        "first_steps",
+        "flow_in",
+        "following",
+        "has_effects",
+        "has_slots",
+        "hedged",
+        "in_degree",
+        "keys",
+        "last_steps",
+        "last_types",
+        "level",
+        "local",
+        "loop_of",
+        "needs",
+        "occupies_s",
+        "plan",
+        "policies",
+        "priorities",
+        "queue_names",
+        "queues",
+        "rates",
+        "reminders",
+        "resources",
+        "retries",
+        "roots",
+        "runs_python",
+        "scope_of",
+        "scope_size",
+        "segments",
+        "series",
+        "shares",
+        "slots",
+        "step_sets",
+        "terminals",
+        "timeouts",
+        "workflow_concurrency",
+        "workflow_rate",
+        "writes",
+    )
+
+    def __init__(self, plan: ControlPlan) -> None:
+        """Raises ValueError for a plan that contradicts itself (a fault of the compiler, found before it is logged)."""
+        self.plan: Final = plan
+        self.level: Final = plan.level
+        self.segments: Final[tuple[SegmentPlan, ...]] = plan.segments
+        self.bodies: Final[dict[int, BodyPlan]] = {body.index: body for body in plan.bodies}
+        self.terminals: Final = plan.terminals
+        self.loop_of: Final = {
+            s.body: s.index for s in plan.segments if s.body is not None
+        }  # body -> its loop
+        self.bodies_with_loops: Final = frozenset(s.scope for s in plan.segments if s.body is not None)
+        self.scope_of: Final = tuple(segment.scope for segment in plan.segments)
+        self.writes: Final = tuple(segment.effect == "write" for segment in plan.segments)
+        self.needs: Final = tuple(segment.needs for segment in plan.segments)
+        self.step_sets: Final = tuple(frozenset(segment.steps) for segment in plan.segments)
+        self.policies: Final = tuple(segment.policy for segment in plan.segments)
+        self.queues: Final = tuple((p.queue if p else None) or "default" for p in self.policies)
+        self.queue_names: Final = frozenset(self.queues)
+        self.priorities: Final = tuple(p.priority if p else None for p in self.policies)
+        self.timeouts: Final = tuple(p.timeout_s if p else None for p in self.policies)
+        self.resources: Final = tuple(p.resources if p else None for p in self.policies)
+        self.hedged: Final = tuple(
+            bool(segment.policy and segment.policy.hedge and segment.effect in ("pure", "read"))
+            for segment in plan.segments
+        )
+        self.retries: Final = tuple((p.retry if p else None) or _ONE_ATTEMPT for p in self.policies)
+        self.exhausted: Final = tuple(p.on_exhausted if p else "fail" for p in self.policies)
+        self.keys: Final = key_expressions(plan)
+        self.destinations: tuple[tuple[str, str] | None, ...] | None = None
+        """Where segments ask something outside (breakers.py); found when it is first asked for."""
+        self._check(plan)
+        self.reminders: Final = frozenset(
+            body
+            for body, at in self.loop_of.items()
+            if plan.step_types[plan.segments[at].steps[0]] == "approval"
+        )
+        """Bodies that run beside an open question, and are of no loop (run/asking.py)."""
+        self.last_steps: Final = tuple(plan.step_ids[segment.steps[-1]] for segment in plan.segments)
+        self.last_types: Final = tuple(plan.step_types[segment.steps[-1]] for segment in plan.segments)
+        self.first_steps: Final = tuple(plan.step_ids[segment.steps[0]] for segment in plan.segments)
+        self.has_effects: Final = tuple(self._has_effects(segment) for segment in plan.segments)
+        """Whether each segment, or a step in its loop, writes, starts a child or receives a signal."""
+        self.series: list[Any] = [None] * len(plan.segments)
+        """What the leader counts of each segment (figures.py)."""
+        self.costs_s: Final = [UNKNOWN_COST_S] * len(plan.segments)
+        """What a task of each segment is likely to take a worker, as this leader has seen it."""
+        self.occupies_s: Final = [UNKNOWN_OCCUPIED_S] * len(plan.segments)
+        """The mean of what it keeps from others, as this leader has seen it: what shares are charged."""
+        self.runs_python: Final[dict[int, bool]] = {}
+        """By segment, as far as the leader has looked: no part of the state."""
+        self.awaits: Final = [False] * len(plan.segments)
+        """Those that only wait for something outside meanwhile, as far as is known."""
+        self.shares: Final = tuple(
+            ShareRule(self._key(p.fairness.key), p.fairness.weight, _item_key(p.fairness.key))
+            if p and p.fairness
+            else None
+            for p in self.policies
+        )
+        self.slots: Final = tuple(
+            self._slot_rule(p.concurrency, name) if p and p.concurrency else None
+            for p, name in zip(self.policies, self.last_steps, strict=True)
+        )
+        limit, rate = plan.concurrency, plan.rate
+        self.workflow_concurrency: Final = self._slot_rule(limit, "") if limit else None
+        """Of whole executions (run/gate.py), as `pace`."""
+        self.workflow_rate: Final = (
+            RateRule(self._key(rate.key), "", rate.burst, rate.burst / rate.per_second) if rate else None
+        )
+        self.has_slots: Final = self.workflow_concurrency is not None or any(
+            rule is not None for rule in self.slots
+        )
+        self.rates: Final = tuple(
+            RateRule(
+                self._key(p.rate.key),
+                name,
+                p.rate.burst,
+                p.rate.burst / p.rate.per_second,
+                _item_key(p.rate.key),
+            )
+            if p and p.rate
+            else None
+            for p, name in zip(self.policies, self.last_steps, strict=True)
+        )
+
+        local = [0] * len(plan.segments)
+        size: dict[int, int] = {0: 0}
+        for index, scope in enumerate(self.scope_of):
+            local[index] = size.get(scope, 0)
+            size[scope] = local[index] + 1
+        self.local: Final = tuple(local)
+        self.scope_size: Final = size
+
+        out: list[list[OutEdge]] = [[] for _ in plan.segments]
+        in_degree = [0] * len(plan.segments)
+        flow_in = [0] * len(plan.segments)
+        for edge in plan.edges:
+            if self.scope_of[edge.source_segment] != self.scope_of[edge.target_segment]:
+                continue  # into or out of a body: the body starts when its loop says so
+            flow = edge.kind == "flow"
+            out[edge.source_segment].append(
+                OutEdge(edge.index, edge.target_segment, flow, edge.live_by_default)
+            )
+            in_degree[edge.target_segment] += 1
+            flow_in[edge.target_segment] += flow
+        self.edges_out: Final = tuple(tuple(edges) for edges in out)
+        self.chooses: Final = tuple(
+            any(edge.flow and not edge.live_by_default for edge in edges) for edges in out
+        )  # which edges are live is decided when it runs
+        self.in_degree: Final = tuple(in_degree)
+        self.flow_in: Final = tuple(flow_in)
+        self.following: Final = tuple(self._following(edges) for edges in out)
+        roots: dict[int, list[int]] = {scope: [] for scope in size}
+        for index, degree in enumerate(in_degree):
+            if degree == 0:
+                roots[self.scope_of[index]].append(index)
+        self.roots: Final = {scope: tuple(found) for scope, found in roots.items()}
+
+    def record_duration(self, segment: int, took_s: float | None, *, is_io: bool = False) -> None:
+        """A task has taken so long; None: it has failed, which says nothing of the next one."""
+        known_s = self.costs_s[segment]
+        cost_s = UNKNOWN_COST_S if took_s is None else took_s + OVERHEAD_S
+        if cost_s < known_s != UNKNOWN_COST_S:
+            cost_s += (known_s - cost_s) * _COST_DECAY
+        self.costs_s[segment] = cost_s
+        self.awaits[segment] = is_io
+
+    def record_occupancy(self, segment: int, occupied_s: float) -> float:
+        """A task has kept its slot, or its size, for so long. The answer: what that counts."""
+        occupied_s += OVERHEAD_S
+        known_s = self.occupies_s[segment]
+        self.occupies_s[segment] = occupied_s + (known_s - occupied_s) * _COST_DECAY * (
+            known_s != UNKNOWN_OCCUPIED_S
+        )
+        return occupied_s
+
+    def _has_effects(self, segment: SegmentPlan) -> bool:
+        if segment.effect == "write" or self.plan.step_types[segment.steps[0]] in _NOT_REPEATABLE:
+            return True
+        inside = () if segment.body is None else self.bodies[segment.body].segments
+        return any(self._has_effects(self.segments[each]) for each in inside)
+
+    def _following(self, edges: list[OutEdge]) -> int | None:
+        """The segment that always runs when this one is done, if nothing else depends on it: as in a chain."""
+        if len(edges) != 1:
+            return None
+        (edge,) = edges
+        is_certain = edge.flow and edge.live_by_default and self.in_degree[edge.target] == 1
+        return edge.target if is_certain else None
+
+    def min_journal_entries(self, body: int) -> int:
+        """How many entries of the history one run of a body takes at least, when it does not fail."""
+        entries, stack = self.scope_size.get(body, 0), list(self.roots.get(body, ()))
+        while stack:  # what certainly runs has two: that it was scheduled, and that it is done
+            entries += 1
+            following = self.following[stack.pop()]
+            if following is not None:
+                stack.append(following)
+        return entries
+
+    def steps_in(self, body: int) -> list[str]:
+        """Ids of the steps of a loop's body, with those of loops inside."""
+        found: list[str] = []
+        for segment in [self.segments[index] for index in self.bodies[body].segments]:
+            found += [self.plan.step_ids[step] for step in segment.steps]
+            if segment.body is not None:
+                found += self.steps_in(segment.body)
+        return found
+
+    def _slot_rule(self, limit: Concurrency, name: str) -> SlotRule:
+        return SlotRule(
+            self._key(limit.key), name, limit.max, limit.on_full, limit.scope, _item_key(limit.key)
+        )
+
+    def _key(self, text: str | None) -> int:
+        return -1 if text is None or uses_item(text) else self.keys.index(text)
+
+    def segment_of(self, step: int) -> int:
+        """The segment that a step is in."""
+        return next(index for index, steps in enumerate(self.step_sets) if step in steps)
+
+    def downstream_steps(self, step: int) -> set[int]:
+        """Steps of the same scope that follow this one, directly or not."""
+        segment = self.segment_of(step)
+        steps = self.segments[segment].steps
+        found = set(steps[steps.index(step) + 1 :])
+        seen: set[int] = set()
+        stack = [segment]
+        while stack:
+            following = {edge.target for edge in self.edges_out[stack.pop()]} - seen
+            seen |= following
+            stack += following
+        return found.union(*[self.segments[each].steps for each in seen])
+
+    def body_result(self, body: int, outputs: dict[int, bytes]) -> bytes | None:
+        """The result of one run of a loop body, None when the step that would give it was skipped."""
+        plan = self.bodies[body]
+        if plan.result_step is not None:
+            return outputs.get(plan.result_step)
+        return next((outputs[step] for step in plan.terminals if step in outputs), None)
+
+    def final_output(self, outputs: dict[int, bytes]) -> bytes | None:
+        """Output of the first terminal that has one."""
+        for step in self.terminals:
+            if step in outputs:
+                return outputs[step]
+        return None
+
+    def editable_input_source(self, segment: int) -> int | str:
+        """What stands for the value that a segment's step gets: the step whose result that is, -1 for the loop's item;
+        or why there is no such single thing."""
+        plan = self.segments[segment]
+        if self.level == 1:
+            return "at language level 1 a step sees more than its input"
+        if len(plan.steps) > 1:
+            return "the steps before it run in the same task, and would run with the value that they had"
+        into = [
+            edge
+            for edge in self.plan.edges
+            if edge.target_segment == segment
+            and edge.kind == "flow"
+            and self.scope_of[edge.source_segment] == plan.scope
+        ]
+        if any(not edge.live_by_default for edge in into):
+            return "an edge with a condition leads to it, which another value may not meet"
+        if len(plan.needs) > 1 or (plan.needs and not into):
+            return "it sees other results beside its input"
+        if into:
+            return plan.needs[0] if plan.needs else "it gets no value of another step"
+        return -1 if plan.scope else "it gets no value of another step"
+
+    def breakpoint_input_source(self, step: int) -> int | str:
+        """As `edit_place`, for any step that is held at a breakpoint: its runner puts the value in that place."""
+        if self.level == 1:
+            return "at language level 1 a step sees more than its input"
+        plan = self.segments[self.segment_of(step)]
+        if step != plan.steps[0]:
+            return plan.steps[plan.steps.index(step) - 1]
+        sources = {
+            self.segments[edge.source_segment].steps[-1]
+            for edge in self.plan.edges
+            if edge.target_segment == plan.index
+            and edge.kind == "flow"
+            and self.scope_of[edge.source_segment] == plan.scope
+        }
+        if len(sources) > 1:
+            return "several steps lead to it"
+        if sources:
+            return sources.pop()
+        return -1 if plan.scope else "it gets no value of another step"
+
+    def cannot_resolve(self, segment: int, outputs: dict[int, bytes]) -> str | None:
+        """Why no value may stand in for the outcome of a segment's last step; None if one may."""
+        plan = self.segments[segment]
+        if any(
+            edge.flow and not edge.live_by_default and edge.number not in plan.error_edges
+            for edge in self.edges_out[segment]
+        ):
+            return "which of its ports go on depends on its own outcome"
+        if len(plan.steps) > 1 and (plan.shared_state or any(s not in outputs for s in plan.steps[:-1])):
+            return "the results of the steps before it, in the same task, are not known"
+        return None
+
+    def _check(self, plan: ControlPlan) -> None:
+        count = len(plan.segments)
+        steps = len(plan.step_ids)
+        for index, segment in enumerate(plan.segments):
+            if segment.index != index:
+                raise ValueError(f"segment {index} calls itself {segment.index}")
+            if not segment.steps:
+                raise ValueError(f"segment {index} has no steps")
+            if any(not 0 <= step < steps for step in (*segment.steps, *segment.needs)):
+                raise ValueError(f"segment {index} names a step outside 0..{steps - 1}")
+            if segment.body is not None and segment.body not in self.bodies:
+                raise ValueError(f"segment {index} runs body {segment.body}, which does not exist")
+            if segment.scope and segment.scope not in self.bodies:
+                raise ValueError(f"segment {index} belongs to body {segment.scope}, which does not exist")
+        for edge in plan.edges:
+            if not (0 <= edge.source_segment < count and 0 <= edge.target_segment < count):
+                raise ValueError(f"edge {edge.index} names a segment outside 0..{count - 1}")
+        if any(body.index < 1 for body in plan.bodies):
+            raise ValueError("bodies are numbered from 1; 0 is the root scope")

@@ -1,0 +1,368 @@
+"""Circuit breakers: when calls to a destination mostly fail or are slow, no more are made for a while.
+
+A breaker is for one (tenant, step type, destination). What a leader counts is a `Window`, volatile; that a breaker is
+open, half-open or forced is a row of the replicated state, and so is which attempts it holds: those in the stage
+BREAKER, whose index `Breakers` is made anew when a store is loaded. A closed breaker has no row, unless it is forced.
+
+Pure: time is an argument. Read first: `Window.verdict`, then leader/guard.py. docs/adr/0014-breakers.md says why.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from bisect import bisect_left, insort
+from collections import OrderedDict
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.operations import BreakerState, ForcedState
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+from node.language.messages import ControlPlan, SegmentResult, StepError
+from node.language.policies.node_labels import effective_labels
+from node.language.policies.policy import code_labels, labels_text
+from node.values.error_texts import BAD_RESPONSE_PHRASES, NO_RESPONSE_PHRASES
+
+OPEN: Final = "open"
+HALF_OPEN: Final = "half_open"
+CLOSED: Final = "closed"
+AUTO: Final = "auto"
+BUCKETS: Final = 10
+DESTINATION_CHARS_MAX: Final = 300
+released_max: Final = 1_000
+"""Attempts that one command lets go on: some 20 ms of applying."""
+
+ParkedAttempt = tuple[int, int, tuple[int, ...], str]
+"""(number of the execution, segment, loop path, execution id): in this order they go on."""
+
+
+class Breaker(Struct, frozen=True, array_like=True):
+    """A breaker that is not simply closed. Times are cluster time."""
+
+    id: str
+    tenant: str
+    step_type: str
+    destination: str
+    state: BreakerState  # closed: then it is forced
+    since: float
+    until: float = (
+        0.0  # open: when it is probed; half-open: when a probe without an answer is given up; 0: never
+    )
+    open_s: float = 0.0  # of this time open; the next one is longer
+    reason: str = ""
+    forced: bool = False
+    by: str = ""
+    claimed_by: str = ""  # who else they said to be
+
+
+class BreakerName(Struct, frozen=True):
+    """What a breaker is for."""
+
+    tenant: str
+    step_type: str
+    destination: str
+
+    @property
+    def id(self) -> str:
+        """Sixteen hex digits; the same on every node."""
+        text = "\0".join((self.tenant, self.step_type, self.destination))
+        return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+class Breakers:
+    """The replicated part: rows, and the index of the attempts that they hold."""
+
+    __slots__ = ("parked", "rows")
+
+    def __init__(self) -> None:
+        self.rows: Rows[str, Breaker] = Rows()
+        self.parked: dict[str, list[ParkedAttempt]] = {}  # ascending
+
+    def put(self, row: Breaker, count_max: int) -> None:
+        """Raises Refusal when there are too many."""
+        if row.id not in self.rows and len(self.rows) >= count_max:
+            raise Refusal("overloaded", f"{len(self.rows)} breakers are not closed", "breakers_max")
+        self.rows[row.id] = row
+
+    def is_blocking(self, id: str) -> bool:
+        """Is what goes there to wait?"""
+        row = self.rows.get(id)
+        return row is not None and row.state != CLOSED
+
+    def park(self, id: str, attempt: ParkedAttempt) -> None:
+        """This attempt waits for the breaker."""
+        insort(self.parked.setdefault(id, []), attempt)
+
+    def unpark(self, id: str, attempt: ParkedAttempt) -> None:
+        """It does not wait any more."""
+        queue = self.parked[id]
+        index = bisect_left(queue, attempt)
+        assert queue[index] == attempt, "who waits is in the index"
+        del queue[index]
+        if not queue:
+            del self.parked[id]
+
+    def count(self, id: str) -> int:
+        """How many wait."""
+        return len(self.parked.get(id, ()))
+
+
+BREAKERS: Final = Table(
+    "breakers", "id TEXT, row BLOB", Rows[str, Breaker], home="tenant", at="breakers.rows"
+)
+
+
+def row_after_transition(
+    row: Breaker | None, name: BreakerName, to: BreakerState, now: float, for_s: float, reason: str
+) -> Breaker | None:
+    """The row after a change that the leader has asked for; None: it is closed."""
+    if to == CLOSED:
+        return None
+    open_s = for_s if to == OPEN or row is None else row.open_s
+    effective_reason = reason or (row.reason if row is not None else "")
+    return Breaker(
+        name.id, name.tenant, name.step_type, name.destination, to, now, now + for_s, open_s, effective_reason
+    )
+
+
+def row_after_override(
+    row: Breaker | None,
+    name: BreakerName,
+    to: ForcedState,
+    now: float,
+    by: str,
+    reason: str,
+    claimed_by: str = "",
+) -> Breaker | None:
+    """The row after an operator's word. `auto`: what was forced open is probed at once; None: it is closed."""
+    if to == AUTO:
+        if row is None or row.state == CLOSED:
+            return None
+        if not row.forced:
+            return row
+        attribution = {"by": by, "reason": reason, "claimed_by": claimed_by}
+        return replace(row, state=OPEN, since=now, until=now, forced=False, **attribution)
+    return Breaker(
+        name.id,
+        name.tenant,
+        name.step_type,
+        name.destination,
+        to,
+        now,
+        reason=reason,
+        forced=True,
+        by=by,
+        claimed_by=claimed_by,
+    )
+
+
+# ---- what a leader counts --------------------------------------------------------------------------------------
+
+
+class BreakerRules(Struct, frozen=True, kw_only=True):
+    """When a breaker opens, and for how long."""
+
+    window_s: float
+    calls_min: int
+    errors: float  # share of calls
+    slow_s: float
+    slow: float  # share of calls
+    open_s: float
+    open_s_max: float
+    probe_s: float
+    probes: int
+
+
+class CallWindow:
+    """Calls of the last `window_s`, in ten buckets: counts, so its size is fixed."""
+
+    __slots__ = ("_buckets", "_spans", "_width")
+
+    def __init__(self, window_s: float) -> None:
+        self._width = window_s / BUCKETS
+        self._spans = [-1] * BUCKETS  # which span of time a bucket counts
+        self._buckets = [[0, 0, 0] for _ in range(BUCKETS)]
+
+    def add(self, now: float, *, failed: bool, slow: bool) -> None:
+        """One call has ended."""
+        span = int(now / self._width)
+        index = span % BUCKETS
+        if self._spans[index] != span:
+            self._spans[index] = span
+            self._buckets[index] = [0, 0, 0]
+        bucket = self._buckets[index]
+        bucket[0] += 1
+        bucket[1] += failed
+        bucket[2] += slow
+
+    def counts(self, now: float) -> tuple[int, int, int]:
+        """(calls, failed, slow)."""
+        oldest = int(now / self._width) - BUCKETS + 1
+        live = [
+            bucket for of, bucket in zip(self._spans, self._buckets, strict=True) if of >= oldest and of >= 0
+        ]
+        return sum(b[0] for b in live), sum(b[1] for b in live), sum(b[2] for b in live)
+
+    def reason_to_open(self, now: float, rules: BreakerRules) -> str:
+        """Why it should open; "" when it should not."""
+        calls, failures, slow = self.counts(now)
+        if calls < rules.calls_min:
+            return ""
+        if failures >= rules.errors * calls:
+            return f"{failures} of {calls} calls failed within {rules.window_s:g} s"
+        if slow >= rules.slow * calls:
+            return f"{slow} of {calls} calls took {rules.slow_s:g} s or more within {rules.window_s:g} s"
+        return ""
+
+
+class CallWindows:
+    """One for each name, the least recently used ones forgotten."""
+
+    def __init__(self, window_s: float, count_max: int) -> None:
+        self._window_s = window_s
+        self._count_max = count_max
+        self._windows: OrderedDict[BreakerName, CallWindow] = OrderedDict()
+
+    def get_or_create(self, name: BreakerName) -> CallWindow:
+        """Made when there is none."""
+        window = self._windows.get(name)
+        if window is None:
+            if len(self._windows) >= self._count_max:
+                self._windows.popitem(last=False)
+            window = self._windows[name] = CallWindow(self._window_s)
+        else:
+            self._windows.move_to_end(name)
+        return window
+
+    def items(self) -> list[tuple[BreakerName, CallWindow]]:
+        """All of them."""
+        return list(self._windows.items())
+
+    def forget(self, name: BreakerName) -> None:
+        """Count anew."""
+        self._windows.pop(name, None)
+
+    def clear(self) -> None:
+        """Count everything anew."""
+        self._windows.clear()
+
+
+# ---- what a call has told --------------------------------------------------------------------------------------
+
+FAILED: Final = "failed"
+ANSWERED: Final = "answered"
+NOT_CALLED: Final = "nothing"
+_OUTAGE_CODES: Final = frozenset({"connection_failed", "unavailable", "rate_limited"})
+"""Codes by which a package's step says that its destination gives no service."""
+
+
+def classify_outcome(step_type: str, error: StepError | None, node: str, *, of_package: bool = False) -> str:
+    """What an attempt says about its destination: it failed, it answered, or nothing (it was not asked)."""
+    if error is None:
+        return ANSWERED
+    if error.node is not None and error.node != node:
+        return NOT_CALLED
+    if error.code == "timeout":
+        return FAILED
+    if step_type != "http":
+        return FAILED if of_package and error.retryable and error.code in _OUTAGE_CODES else NOT_CALLED
+    if error.code in ("http_failed", "http_status"):
+        return FAILED if error.retryable else ANSWERED
+    if error.code == "http_bad_json":
+        return ANSWERED
+    if error.code.startswith("http_") or error.code == "no_http_client":
+        return NOT_CALLED
+    if error.retryable and any(
+        text in error.message for text in NO_RESPONSE_PHRASES
+    ):  # of level 1, which has no codes
+        return FAILED
+    return ANSWERED if any(text in error.message for text in BAD_RESPONSE_PHRASES) else NOT_CALLED
+
+
+def step_duration_s(result: SegmentResult, step: int) -> float:
+    """How long the step itself took, 0 when that is not known."""
+    timing = result.timings.get(step)
+    return timing[1] / 1e6 if timing is not None else 0.0
+
+
+# ---- where a step goes -----------------------------------------------------------------------------------------
+
+
+def destinations(payload: bytes, plan: ControlPlan) -> tuple[tuple[str, str] | None, ...]:
+    """(type, destination) of each segment's last step, None where nothing outside is asked."""
+    data: dict[str, Any] | None = None
+    found: list[tuple[str, str] | None] = []
+    nodes = (
+        _label_destination(payload)
+        if all(each.policy and each.policy.labels for each in plan.segments)
+        else ""
+    )
+    for segment in plan.segments:
+        step = segment.steps[-1]
+        kind = plan.step_types[step]
+        if segment.effect not in ("read", "write") or segment.body is not None:
+            found.append(None)
+        elif segment.package:
+            data = _data_of_steps(payload) if data is None else data
+            found.append((kind, _connection_destination(kind, data.get(plan.step_ids[step])) or nodes))
+        elif kind != "http":
+            found.append((kind, nodes))
+        else:
+            if data is None:
+                data = _data_of_steps(payload)
+            id = plan.step_ids[step]
+            host = _http_destination(data.get(id))
+            found.append((kind, host or f"{plan.hash.hex()[:12]}/{id}"[:DESTINATION_CHARS_MAX]))
+    return tuple(found)
+
+
+def _label_destination(payload: bytes) -> str:
+    """The node labels of a workflow: new code that hangs must not hold the steps of the old."""
+    try:
+        labels = effective_labels(json.loads(payload))
+    except (ValueError, AttributeError):
+        return ""
+    return labels_text(code_labels(labels))[:DESTINATION_CHARS_MAX]
+
+
+def _data_of_steps(payload: bytes) -> dict[str, Any]:
+    try:
+        nodes = json.loads(payload)["nodes"]
+        return {node["id"]: node.get("data") for node in nodes}
+    except (ValueError, TypeError, KeyError):
+        return {}
+
+
+def _connection_destination(kind: str, data: object) -> str:
+    """One database that is down must not hold the steps for another."""
+    given = data.get("args") if kind == "task" and isinstance(data, dict) else data
+    name = given.get("connection") if isinstance(given, dict) else None
+    return f"connection:{name}"[:DESTINATION_CHARS_MAX] if isinstance(name, str) else ""
+
+
+def _http_destination(data: object) -> str:
+    """Where an http step goes, as far as its text says; "" when an expression decides."""
+    if not isinstance(data, dict):
+        return ""
+    client = data.get("client")
+    if client is not None:
+        named = isinstance(client, str) and "{{" not in client
+        return f"client:{client}"[:DESTINATION_CHARS_MAX] if named else ""
+    url = data.get("url")
+    if not isinstance(url, str):
+        return ""
+    fixed, has_expression, _ = url.partition("{{")
+    try:
+        parts = urlsplit(fixed)
+        host, port = parts.hostname, parts.port
+    except ValueError:
+        return ""
+    if not host or (has_expression and not parts.path and not parts.query):
+        return ""  # the expression may belong to the host
+    if port is None:
+        port = 443 if parts.scheme == "https" else 80
+    return f"{host}:{port}"[:DESTINATION_CHARS_MAX]

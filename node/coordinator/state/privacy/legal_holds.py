@@ -1,0 +1,269 @@
+"""Holds: what neither an erasure, nor retention, nor a purge may take. From feature level 8 on.
+
+The commands that change them are in node/features/erasure; whatever would remove something asks here.
+
+Which rows of keys a held subject reaches follows from the state, and is remembered: it is found when somebody asks, or
+before that by `Holds.look`, and grows as rows come. It shrinks only with a hold, since no held row loses its subjects.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows, execution_of
+from node.coordinator.state.tables import Rows, Table
+from node.values.classified_format import ROW_BYTES
+from node.values.data_subjects import split_digests
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import Execution
+
+HoldKey = tuple[str, str]  # (tenant, name)
+PayloadKey = tuple[str, str, bytes]  # a hold, and a hash
+
+
+class LegalHold(Struct, array_like=True, frozen=True):
+    """For one of `subject`, `workflow` and `execution`. It belongs to its tenant."""
+
+    why: str
+    by: str
+    at: float = 0.0
+    subject: bytes = b""  # a digest
+    workflow: str = ""
+    execution: str = ""
+    rows: tuple[bytes, ...] = ()  # that this execution needs
+    knows_payloads: bool = False  # those of the executions that had ended before it are in HELD_PAYLOADS
+
+
+def has_keys(row: KeyRow) -> bool:
+    """Is anything left of it to erase?"""
+    return bool(row.seed or row.parts or row.subjects)
+
+
+class HeldPayloads(Rows[PayloadKey, float]):
+    """Big values of held executions that have ended, each with since when. They belong to the tenant."""
+
+    __slots__ = ("counts",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.counts: Counter[bytes] = Counter()
+
+    def load(self, rows: Iterable[tuple[PayloadKey, float]]) -> None:
+        """See Rows."""
+        super().load(rows)
+        self.counts = Counter(name for _, _, name in self)
+
+    def add(self, hold: HoldKey, names: Iterable[bytes], now: float) -> None:
+        """They stay as long as this hold."""
+        for name in names:
+            if (*hold, name) not in self:
+                self[(*hold, name)] = now
+                self.counts[name] += 1
+
+    def release(self, hold: HoldKey) -> None:
+        """It has ended."""
+        for key in [key for key in self if key[:2] == hold]:
+            del self[key]
+            self.counts[key[2]] -= 1
+            if not self.counts[key[2]]:
+                del self.counts[key[2]]
+
+
+class LegalHolds(Rows[HoldKey, LegalHold]):
+    """Owner of the holds of all tenants. `changes` grows with them, `revision` with what they reach too; neither is
+    replicated."""
+
+    __slots__ = (
+        "_executions",
+        "_followed",
+        "_keys",
+        "_names",
+        "_new_rows",
+        "_new_subjects",
+        "_reached",
+        "changes",
+        "payloads",
+        "revision",
+        "unsearched",
+    )
+
+    def __init__(self, keys: KeyRows) -> None:
+        super().__init__()
+        self._keys = keys
+        self._names: dict[tuple[str, str, str | bytes], set[str]] = {}  # (tenant, kind, what) -> holds
+        self._reached: dict[bytes, tuple[bytes, ...]] = {}  # row -> the held subjects that reach it
+        self._executions: dict[bytes, str] = {}  # of these rows
+        self._followed: set[tuple[bytes, bytes]] = set()  # (subject, row) whose followers were read
+        self._new_subjects: set[bytes] = set()  # not looked up yet
+        self._new_rows: list[tuple[bytes, bytes]] = []  # (subject, row) not followed yet
+        self.payloads = HeldPayloads()
+        self.unsearched: dict[str, set[str]] = {}
+        """By tenant: those that do not know their payloads yet."""
+        self.changes = self.revision = 0
+
+    # ---- part of `apply` --------------------------------------------------------------------------------------
+
+    def put(self, key: HoldKey, hold: LegalHold) -> None:
+        """A new one, or in the place of one that is for the same."""
+        tenant, name = key
+        if hold.subject and (tenant, "subject", hold.subject) not in self._names:
+            self._new_subjects.add(hold.subject)
+            self._keys.on_row = self._on_row_stored
+        for kind, target in _targets(hold):
+            self._names.setdefault((tenant, kind, target), set()).add(name)
+        self[key] = hold
+        self._note_change(key, is_unsearched=not hold.knows_payloads)
+
+    def release(self, key: HoldKey) -> None:
+        """It ends."""
+        (tenant, name), hold = key, self[key]
+        del self[key]
+        for kind, target in _targets(hold):
+            self._names[tenant, kind, target].discard(name)
+            if not self._names[tenant, kind, target]:
+                del self._names[tenant, kind, target]
+        if hold.subject and (tenant, "subject", hold.subject) not in self._names:
+            self._forget(hold.subject)
+        self.payloads.release(key)
+        self._note_change(key, is_unsearched=False)
+
+    def retain_payloads(self, x: Execution, now: float) -> None:
+        """Its big values stay while it is held."""
+        for name in self.of_execution(x):
+            self.payloads.add((x.tenant, name), x.payloads or (), now)
+
+    def load(self, rows: Iterable[tuple[HoldKey, LegalHold]]) -> None:
+        """See Rows."""
+        for key, hold in rows:
+            self.put(key, hold)
+        self.changed = {}
+
+    # ---- what is held -----------------------------------------------------------------------------------------
+
+    def of_row(self, id: bytes, row: KeyRow) -> set[str]:
+        """Names of those that are for this row itself. What feeds it has to stay with it."""
+        if not self:
+            return set()
+        found = self._for_subjects_of(row.tenant, id) if has_keys(row) else set()
+        if len(id) == ROW_BYTES:
+            for kind, target in (
+                ("row", id),
+                ("workflow", row.workflow),
+                ("execution", execution_of(id, row)),
+            ):
+                found.update(self._names.get((row.tenant, kind, target), ()))
+        return found
+
+    def of_execution(self, x: Execution) -> list[str]:
+        """Their names, sorted."""
+        if not self:
+            return []
+        found = self._for_subjects_of(x.tenant, x.key_rows[0]) if x.key_rows else set()
+        for kind, target in (("workflow", x.workflow_id), ("execution", x.id)):
+            found.update(self._names.get((x.tenant, kind, target), ()))
+        return sorted(found)
+
+    def is_reached(self, id: bytes) -> bool:
+        """Does a held subject reach this row, with keys or without?"""
+        self.advance_index()
+        return id in self._reached
+
+    def may_retain_payload(self, tenant: str, name: bytes) -> bool:
+        """May a held execution have it?"""
+        return name in self.payloads.counts or tenant in self.unsearched
+
+    def executions(self) -> frozenset[str]:
+        """Those that are held by their id or by a subject."""
+        self.advance_index()
+        return frozenset([*self._executions.values(), *(each.execution for each in self.values())]) - {""}
+
+    def executions_about(self, subject: bytes) -> list[str]:
+        """Those that a held subject reaches."""
+        self.advance_index()
+        return [execution for id, execution in self._executions.items() if subject in self._reached[id]]
+
+    def advance_index(self, count: int = 1 << 62) -> bool:
+        """Read up to so many more of the rows that held subjects reach. Are all known?"""
+        for _ in range(count):
+            if self._new_rows:
+                self._follow(*self._new_rows.pop())
+            elif self._new_subjects:
+                subject = self._new_subjects.pop()
+                self._new_rows = [(subject, id) for id in self._keys.ids_for_subject(subject)]
+            else:
+                return True
+        return False
+
+    def check_invariants(self) -> None:
+        """See Rows."""
+        self.advance_index()
+        for subject in {hold.subject for hold in self.values()} - {b""}:
+            known = {id for id, by in self._reached.items() if subject in by and self._keys.get(id)}
+            assert known == set(self._keys.reachable_from(self._keys.ids_for_subject(subject)))
+        assert all(key[:2] in self for key in self.payloads)
+
+    def _for_subjects_of(self, tenant: str, id: bytes) -> set[str]:
+        self.advance_index()
+        subjects = self._reached.get(id, ())
+        return {name for each in subjects for name in self._names.get((tenant, "subject", each), ())}
+
+    def _follow(self, subject: bytes, id: bytes) -> None:
+        known = self._reached.get(id, ())
+        if subject not in known:
+            self._reached[id] = (*known, subject)
+        row = self._keys.get(id)
+        if row is None:
+            return
+        feeds = row.feeds if (subject, id) in self._followed else self._keys.fed_by(id, row)
+        if row.inner:
+            self._followed.add((subject, id))
+        self._new_rows += [(subject, fed) for fed in feeds if subject not in self._reached.get(fed, ())]
+        if len(id) == ROW_BYTES and not row.kept and self._executions.get(id) != execution_of(id, row):
+            self._executions[id] = execution_of(id, row)
+            self.revision += 1
+
+    def _on_row_stored(self, id: bytes, row: KeyRow) -> None:
+        named = [each for each in split_digests(row.subjects) if (row.tenant, "subject", each) in self._names]
+        self._new_rows += [(subject, id) for subject in {*named, *self._reached.get(id, ())}]
+        for subject in self._reached.get(row.follows, ()):
+            self._new_rows.append((subject, id if (subject, row.follows) in self._followed else row.follows))
+
+    def _forget(self, subject: bytes) -> None:
+        self._new_subjects.discard(subject)
+        self._new_rows = [each for each in self._new_rows if each[0] != subject]
+        for id in [id for id, by in self._reached.items() if subject in by]:
+            self._followed.discard((subject, id))
+            self._reached[id] = tuple([each for each in self._reached[id] if each != subject])
+            if not self._reached[id]:
+                del self._reached[id]
+                self._executions.pop(id, None)
+
+    def _note_change(self, key: HoldKey, *, is_unsearched: bool) -> None:
+        tenant, name = key
+        names = self.unsearched.setdefault(tenant, set())
+        (names.add if is_unsearched else names.discard)(name)
+        if not names:
+            del self.unsearched[tenant]
+        self.changes += 1
+        self.revision += 1
+
+
+def _targets(hold: LegalHold) -> set[tuple[str, str | bytes]]:
+    named: list[tuple[str, str | bytes]] = [("row", id) for id in hold.rows]
+    named += [("subject", hold.subject), ("workflow", hold.workflow), ("execution", hold.execution)]
+    return {(kind, target) for kind, target in named if target}
+
+
+HOLDS: Final = Table("data_holds", "tenant TEXT, name TEXT, row BLOB", LegalHolds, home="tenant", at="holds")
+HELD_PAYLOADS: Final = Table(
+    "held_payloads",
+    "tenant TEXT, hold TEXT, hash BLOB, since REAL",
+    HeldPayloads,
+    home="tenant",
+    at="holds.payloads",
+)

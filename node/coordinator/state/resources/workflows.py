@@ -1,0 +1,349 @@
+"""Registered workflows: their versions, the labels that point to these, and `resolve`, which turns a name into one.
+
+Whatever changes what starts is a move of a label (ADR 0045). Field order is the format on disk. The bounds here decide
+inside `apply`: another number is another rule.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import Final
+from zlib import crc32
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.state.resources.releases import SHARE_SCALE, CanaryRelease
+from node.coordinator.state.tables import Rows, Table
+from thaiyyal.api.workflows.names import LIVE, VersionPin
+
+LABELS_LEVEL: Final = 10
+"""The feature level that brings labels. Below it `live` is the newest version."""
+labels_max: Final = 20
+"""Of a workflow, with `live`."""
+versions_max: Final = 1000
+"""Of a workflow. Above, the oldest goes that no label, execution or caller needs."""
+moves_kept_max: Final = 100
+"""Of the labels of a workflow; the audit log has older ones."""
+rollbacks_max: Final = 10
+"""Versions that a label remembers having pointed to."""
+equivalent_plans_max: Final = 10
+"""Earlier drawings of a version that are still known as it, when they are sent along."""
+NO_DRAW: Final = -1
+_SCATTER: Final = 0x9E3779B1  # 2^32 by the golden ratio: a CRC alone keeps the patterns of keys that count up
+_IDLE_KEYS_KEPT: Final = 20
+_NUMBER: Final = attrgetter("version")
+
+
+class StoredVersion(Struct, array_like=True, frozen=True):
+    """A version of a registered workflow. `plan` is of its newest drawing."""
+
+    version: int
+    plan: bytes
+    name: str
+    description: str
+    created_at: float
+    signers: tuple[str, ...] = ()  # level 7
+    has_marks: bool = False  # level 8: its `class` and `subject` count; before, they were an editor's keys
+    meaning: bytes = b""  # level 10, as the rest; older versions get it when the next one is registered
+    is_rolled_back: bool = msgspec.field(
+        default=False, name="is_turned_back"
+    )  # only a release makes it live again
+    earlier_plans: tuple[bytes, ...] = msgspec.field(default=(), name="drawings")  # plans that it had before
+
+    def has_plan(self, plan: bytes) -> bool:
+        """Is this one of its drawings?"""
+        return plan == self.plan or plan in self.earlier_plans
+
+
+class VersionLabel(Struct, array_like=True, frozen=True):
+    """Where a label points; during a release, to its old version. `before`: where it has, the latest last."""
+
+    version: int
+    before: tuple[int, ...] = ()
+
+
+class MoveAuthor(Struct, array_like=True, frozen=True):
+    """Who moves a label, and why. `by` "": the cluster itself. `key`: a repetition under it changes nothing."""
+
+    by: str = ""
+    reason: str = ""
+    key: str = ""
+
+
+class LabelHistoryEntry(Struct, array_like=True, frozen=True):
+    """A line in the story of a workflow's labels. Versions are 0 for none; `share` is that of `new`."""
+
+    number: int
+    label: str
+    action: str
+    old: int
+    new: int
+    share: int
+    at: float
+    mover: MoveAuthor
+
+
+class StoredWorkflow(Struct, array_like=True):
+    """A registered workflow with its labels and its last release; it belongs to the tenant. `versions` ascend."""
+
+    versions: list[StoredVersion]
+    labels: dict[str, VersionLabel] | None = (
+        None  # None: none was moved yet, and `live` is the newest version
+    )
+    moves: list[LabelHistoryEntry] = []
+    moved: int = 0  # number of the last move
+    release: CanaryRelease | None = None
+    applied: int = 0  # the version that came from a folder last
+    idle_keys: tuple[str, ...] = ()  # of the last calls that moved nothing: later they might
+
+    @property
+    def running(self) -> CanaryRelease | None:
+        """The release, until it has ended."""
+        return self.release if self.release is not None and not self.release.ended_at else None
+
+    @property
+    def blocking_release(self) -> CanaryRelease | None:
+        """The same, unless it gives way to a registration or another release."""
+        release = self.running
+        return None if release is None or release.has_promise else release
+
+    @property
+    def effective_labels(self) -> dict[str, VersionLabel]:
+        """Its labels; to be read only."""
+        if self.labels is not None:
+            return self.labels
+        *before, newest = map(_NUMBER, self.versions[-rollbacks_max - 1 :])
+        return {LIVE: VersionLabel(newest, tuple(before))}
+
+    @property
+    def current(self) -> StoredVersion:
+        """What stands for the workflow: where `live` points, without that the newest."""
+        live, newest = self.labels.get(LIVE) if self.labels else None, self.versions[-1]
+        return newest if live is None or live.version == newest.version else self[live.version]
+
+    def find_version(self, number: int) -> StoredVersion | None:
+        """None: there is no such version."""
+        newest = self.versions[-1]
+        if number >= newest.version:
+            return newest if number == newest.version else None
+        found = self.versions[bisect_left(self.versions, number, key=_NUMBER)]
+        return found if found.version == number else None
+
+    def __getitem__(self, number: int) -> StoredVersion:
+        found = self.find_version(number)
+        assert found is not None, "what a label points to stays"
+        return found
+
+    def release_of(self, pin: VersionPin) -> CanaryRelease | None:
+        """That which shares out the starts by this name."""
+        release = self.release
+        return (
+            release
+            if release is not None and not release.ended_at and release.label == (pin or LIVE)
+            else None
+        )
+
+    def versions_for(self, pin: VersionPin) -> list[StoredVersion]:
+        """The versions that starts by this name get, the old one first."""
+        release = self.release_of(pin)
+        if release is not None and release.share < SHARE_SCALE:
+            return [self[release.old], self[release.new]]
+        found = resolve(self, "", pin, 0)
+        return [] if isinstance(found, str) else [found.version]
+
+    def displayed_version(self, label: str) -> int:
+        """Where people see a label: during a release at its new version. 0: there is none of this name."""
+        release, found = self.release_of(label), self.effective_labels.get(label)
+        return release.new if release is not None else found.version if found is not None else 0
+
+    def labelled_versions(self) -> set[int]:
+        """The versions that a start by some label may get."""
+        return {label.version for label in self.effective_labels.values()} | set(
+            map(self.displayed_version, self.effective_labels)
+        )
+
+    def required_versions(self) -> set[int]:
+        """These, those that rollbacks lead to, and the newest, from which numbers go on."""
+        rollback_targets = [label.before for label in self.effective_labels.values()]
+        return self.labelled_versions().union(*rollback_targets, [self.versions[-1].version])
+
+    def put(self, version: StoredVersion) -> None:
+        """In the place of the one with its number."""
+        self.versions[bisect_left(self.versions, version.version, key=_NUMBER)] = version
+
+    def remove_versions(self, numbers: set[int]) -> None:
+        """These versions, which no label points to; rollbacks pass over them."""
+        self.labels = {
+            name: VersionLabel(label.version, tuple(each for each in label.before if each not in numbers))
+            for name, label in self.effective_labels.items()
+        }
+        self.versions = [each for each in self.versions if each.version not in numbers]
+
+    def move_label(self, label: str, version: int, action: str, mover: MoveAuthor, now: float) -> None:
+        """Move a label on, if it is not there."""
+        self.labels = self.effective_labels
+        previous = self.labels.get(label, VersionLabel(0))
+        if previous.version != version:
+            before = tuple(each for each in (*previous.before, previous.version) if each not in (0, version))
+            self.labels[label] = VersionLabel(version, before[-rollbacks_max:])
+            self.record_move(label, action, (previous.version, version), mover, now)
+
+    def mark_rolled_back(self, label: str, version: int) -> None:
+        """A label has left this version as a bad one."""
+        if label == LIVE:
+            self.put(replace(self[version], is_rolled_back=True))
+        self.labels = self.effective_labels
+        previous = self.labels[label]
+        self.labels[label] = VersionLabel(
+            previous.version, tuple(each for each in previous.before if each != version)
+        )
+
+    def record_move(
+        self,
+        label: str,
+        action: str,
+        old_and_new: tuple[int, int],
+        mover: MoveAuthor,
+        now: float,
+        share: int = SHARE_SCALE,
+    ) -> None:
+        """Record a move from one version to another."""
+        self.moved += 1
+        self.moves.append(LabelHistoryEntry(self.moved, label, action, *old_and_new, share, now, mover))
+        del self.moves[:-moves_kept_max]
+
+    def has_applied_call(self, key: str) -> bool:
+        """Was the call with this key carried out?"""
+        return key != "" and (key in self.idle_keys or any(move.mover.key == key for move in self.moves))
+
+    def note_call(self, key: str) -> None:
+        """The call with this key is carried out, with a move or without."""
+        if key and not self.has_applied_call(key):
+            self.idle_keys = (*self.idle_keys, key)[-_IDLE_KEYS_KEPT:]
+
+
+class ResolvedVersion(Struct, frozen=True, gc=False):
+    """What a name has led to. `label` "": it was named by its number."""
+
+    version: StoredVersion
+    label: str
+
+
+def resolve(
+    workflow: StoredWorkflow | None, workflow_id: str, pin: VersionPin, draw: int
+) -> ResolvedVersion | str:
+    """The version that a start by this name gets, or why there is none. `draw` counts during a release only."""
+    if workflow is None:
+        return f"no workflow {workflow_id!r} is registered"
+    if isinstance(pin, int):
+        found = workflow.find_version(pin)
+        return (
+            _not_found_message(workflow, workflow_id, f"version {pin}")
+            if found is None
+            else ResolvedVersion(found, "")
+        )
+    name = pin or LIVE
+    if workflow.labels is None and name == LIVE:
+        return ResolvedVersion(workflow.versions[-1], LIVE)
+    label = workflow.labels.get(name) if workflow.labels else None
+    if label is None:
+        return _not_found_message(workflow, workflow_id, f"label {name}")
+    number, release, versions = label.version, workflow.release, workflow.versions
+    is_shared = release is not None and not release.ended_at and release.label == name
+    if release is not None and is_shared and draw < release.terms.shares[release.step]:
+        number = release.new
+    found = versions[-1]
+    if found.version != number and (found := versions[-2]).version != number:  # as a rule it is one of these
+        found = workflow[number]
+    return ResolvedVersion(found, name)
+
+
+def draw_of(text: str) -> int:
+    """Of an execution's id or of a key: 0 <= draw < DRAWS. Without a key it is the last to get a new version."""
+    if not text:
+        return SHARE_SCALE - 1
+    return (crc32(text.encode("utf-8", "replace")) * _SCATTER & 0xFFFFFFFF) * SHARE_SCALE >> 32
+
+
+def _not_found_message(workflow: StoredWorkflow, workflow_id: str, what: str) -> str:
+    spans: list[list[int]] = []
+    for number in map(_NUMBER, workflow.versions):
+        if spans and spans[-1][-1] == number - 1:
+            spans[-1][1:] = [number]
+        else:
+            spans.append([number])
+    versions = ("…, " if len(spans) > 10 else "") + ", ".join(
+        [" to ".join(map(str, span)) for span in spans[-10:]]
+    )
+    labels = ", ".join(
+        [f"{name} ({label.version})" for name, label in sorted(workflow.effective_labels.items())]
+    )
+    text = f"workflow {workflow_id!r} has no {what}; versions: {versions}; labels: {labels or 'none'}"
+    if what == f"label {LIVE}":
+        text += f"; start {workflow_id}@{workflow.versions[-1].version}, or release that"
+    return text
+
+
+class WorkflowRows(Rows[str, StoredWorkflow]):
+    """By `tenants.key_of`. `releasing`: those with a release that has not ended. `touched`: by the batch under
+    way; no part of the state."""
+
+    __slots__ = ("releasing", "touched")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.releasing: set[str] = set()
+        self.touched: dict[str, None] = {}
+
+    def __setitem__(self, key: str, row: StoredWorkflow) -> None:
+        super().__setitem__(key, row)
+        self.touched[key] = None
+        if row.running is None:
+            self.releasing.discard(key)
+        else:
+            self.releasing.add(key)
+
+    def __delitem__(self, key: str) -> None:
+        super().__delitem__(key)
+        self.touched[key] = None
+        self.releasing.discard(key)
+
+    def load(self, rows: Iterable[tuple[str, StoredWorkflow]]) -> None:
+        """See Rows."""
+        super().load(rows)
+        self.releasing = {key for key, row in self.items() if row.running is not None}
+
+    def check_invariants(self) -> None:
+        """See Rows."""
+        assert self.releasing == {key for key, row in self.items() if row.running is not None}
+        for row in self.values():
+            numbers = list(map(_NUMBER, row.versions))
+            assert numbers == sorted(set(numbers))
+            assert row.required_versions().issubset(numbers)
+            assert row.running is None or row.effective_labels[row.running.label].version == row.running.old
+            live = row.effective_labels.get(LIVE)
+            assert live is None or not any(row[each].is_rolled_back for each in (live.version, *live.before))
+
+
+class DeletedWorkflow(Struct, array_like=True, frozen=True, gc=False):
+    """Where the numbers of a deleted workflow go on. It belongs to the tenant."""
+
+    version: int
+    moved: int
+    at: float
+
+
+WORKFLOWS: Final = Table(
+    "workflows", "id TEXT, row BLOB", WorkflowRows, home="tenant", at="workflows", is_big=True
+)
+DELETED: Final = Table(
+    "deleted_workflows",
+    "id TEXT, row BLOB",
+    Rows[str, DeletedWorkflow],
+    home="tenant",
+    at="deleted_workflows",
+)

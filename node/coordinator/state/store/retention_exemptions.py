@@ -1,0 +1,42 @@
+"""Which executions are held: what is kept of them falls to no limit of time or number."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from node.coordinator.state.state import Execution
+from node.tenants import key_of, name_of
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionExemptions:
+    """Executions by their ids, and all of some workflows (`tenants.key_of`). False when there are none."""
+
+    executions: frozenset[str] = frozenset()
+    workflows: frozenset[str] = frozenset()
+    is_unknown: bool = False  # the holds are still being looked up: any may be among them
+
+    def __bool__(self) -> bool:
+        return bool(self.executions or self.workflows or self.is_unknown)
+
+    def has(self, execution_id: str, workflow: str) -> bool:
+        """Is this execution of this workflow among them?"""
+        return execution_id in self.executions or workflow in self.workflows or self.is_unknown
+
+    def with_execution_ids(self, executions: Iterable[Execution]) -> RetentionExemptions:
+        """The same, with the ids of these that are of its workflows: for whoever cannot look them up."""
+        if not self.workflows:
+            return self
+        names = {name_of(key)[1] for key in self.workflows}
+        ids = [
+            x.id
+            for x in executions
+            if x.workflow_id in names and key_of(x.tenant, x.workflow_id) in self.workflows
+        ]
+        return RetentionExemptions(self.executions.union(ids), self.workflows) if ids else self
+
+
+NO_EXEMPTIONS: Final = RetentionExemptions()
+ALL_EXEMPT: Final = RetentionExemptions(is_unknown=True)

@@ -1,0 +1,85 @@
+"""Writing an SQLite file anew, so that it has no byte of what was deleted or replaced in it.
+
+`secure_delete` is not enough: a row that SQLite moves to another page may leave a copy in the unused part of the first.
+Of 10,000 rows of keys that were erased among 100,000, it left 2 seeds and 4 digests (SQLite 3.40).
+
+This is VACUUM, but for the place of its copy: beside the file, not in memory or in the system's temporary directory.
+Everything here blocks, and is called by whoever may write.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from node.coordinator.state.store.sqlite import drop_rebuilt, rebuilt_path
+from node.errors import StorageFull
+
+_MARGIN_BYTES: Final = 16 << 20  # for those who write to the same disk meanwhile
+_PAGES_AT_ONCE: Final = 4096  # between two looks at `is_given_up`
+_STEPS_AT_ONCE: Final = 200_000  # some milliseconds; each look waits for the interpreter's lock
+_READERS_WAIT_MS: Final = 200  # longer than a search takes; nobody can write meanwhile
+
+
+def rebuild(connection: sqlite3.Connection, path: Path, is_cancelled: Callable[[], bool]) -> None:
+    """Replace every page, in one transaction; readers go on. The old pages are gone after `empty_wal`.
+
+    Raises StorageFull, OSError and sqlite3.Error, also when it is given up; the file is then as it was."""
+
+    def check_cancelled(*progress: int) -> None:
+        if is_cancelled():
+            raise sqlite3.OperationalError("interrupted")
+
+    check_free_space(connection, path)
+    copy = rebuilt_path(path)
+    try:
+        os.close(os.open(copy, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600))
+        connection.set_progress_handler(is_cancelled, _STEPS_AT_ONCE)
+        connection.execute("VACUUM INTO ?", (str(copy.absolute()),))
+        with closing(sqlite3.connect(copy)) as source:
+            source.backup(connection, pages=_PAGES_AT_ONCE, progress=check_cancelled)
+    finally:
+        connection.set_progress_handler(None, 0)
+        drop_rebuilt(path)
+        empty_wal(connection, path)  # after a failure too: it may be as big as the file
+    connection.execute("PRAGMA shrink_memory")
+
+
+def empty_wal(connection: sqlite3.Connection, path: Path) -> bool:
+    """Move the WAL into the file and cut it to nothing, durably. False: a reader still needs it."""
+    (usual_ms,) = connection.execute("PRAGMA busy_timeout").fetchone()
+    connection.execute(f"PRAGMA busy_timeout={_READERS_WAIT_MS}")
+    try:
+        is_busy, _, _ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+    finally:
+        connection.execute(f"PRAGMA busy_timeout={usual_ms}")
+    if is_busy:
+        return False
+    # SQLite does not sync the cut. It has no lock on the WAL that closing a descriptor could drop.
+    for each in (f"{path.resolve()}-wal", path.parent):
+        descriptor = os.open(each, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+    return True
+
+
+def check_free_space(connection: sqlite3.Connection, path: Path) -> None:
+    """For the copy, and for the same once more in the WAL. Raises StorageFull."""
+    pages, unused, page_bytes = [
+        connection.execute(f"PRAGMA {name}").fetchone()[0]
+        for name in ("page_count", "freelist_count", "page_size")
+    ]
+    needed = 2 * (pages - unused) * page_bytes + _MARGIN_BYTES
+    free = shutil.disk_usage(path.parent).free
+    if free < needed:
+        raise StorageFull(
+            f"{path.name} cannot be written anew: that takes {needed >> 20} MiB for a while, and the disk has "
+            f"{free >> 20} MiB; free some space"
+        )

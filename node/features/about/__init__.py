@@ -1,1 +1,0 @@
-"""Health, readiness, status and metrics of a node."""

@@ -1,0 +1,100 @@
+"""A use as a rule, and what to do about a refusal. Names are somebody's text: none may end its quotes or line."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from node.authorization.evaluator import INLINE_WORKFLOW, AuthorizationDecision
+from node.authorization.messages import format_policy_names
+from node.authorization.step_evaluator import StepAction, StepPrincipal
+from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX
+from node.worker.data_protection.redaction import iter_encoded_forms, iter_secret_parts
+
+NO_PORT: Final = ":*"
+"""Behind a host that was only looked up."""
+_REDACTED_PREFIX: Final = "[secret "
+_ADVICE_BY_PROBLEM: Final = {
+    "localhost addresses are blocked": "start the nodes with --allow-localhost",
+    "private IP addresses are blocked": "start the nodes with --allow-private",
+    "is no public address": "an admin allows it for the connection",
+    "(limit: node_": "let fewer attempts run on one node",
+    "(limit: ": "let one attempt do less",
+}
+
+
+def escape_cedar(text: str) -> str:
+    """As Cedar has it between quotes; fit for a comment, too."""
+    return "".join(
+        f"\\{char}" if char in '"\\' else char if char.isprintable() else f"\\u{{{ord(char):x}}}"
+        for char in text
+    )
+
+
+def principal_clause(who: StepPrincipal, action: StepAction, *, by_step: bool) -> str:
+    """Connections are permitted to a workflow, whose steps may share them; not to all that is sent along."""
+    if action == "connect" and not by_step and who.workflow not in ("", INLINE_WORKFLOW.name):
+        return f'principal in Workflow::"{escape_cedar(who.workflow)}"'
+    return f'principal == Step::"{escape_cedar(str(who))}"'
+
+
+def format_permit(principal: str, action: StepAction, resources: Sequence[str]) -> str:
+    """One rule, in one line."""
+    named = [f'{STEP_RESOURCE_TYPES[action]}::"{escape_cedar(resource)}"' for resource in resources]
+    prefix = f'permit ({principal}, action == Action::"{action}", resource'
+    if len(named) > 1:
+        return f"{prefix}) when {{ resource in [{', '.join(named)}] }};"
+    return f"{prefix} {'in' if action == 'write' else '=='} {named[0]});"
+
+
+def why_no_policy(action: StepAction, resource: str) -> str:
+    """Why none can be made of it; "": one can."""
+    if _REDACTED_PREFIX in resource:
+        return "a secret is part of it"
+    return "its port is not known" if action == "connect" and resource.endswith(NO_PORT) else ""
+
+
+def suggest_fix(who: StepPrincipal, action: StepAction, resource: str, verdict: AuthorizationDecision) -> str:
+    """What would let a step have what it was refused."""
+    if verdict.problem.startswith(NODE_REFUSAL_PREFIX):
+        return suggest_node_fix(verdict.problem)
+    if verdict.problem:
+        return "mend the rule that fails: thaiyyal-node access rules show"
+    if rules := verdict.rules:
+        return f"change {format_policy_names(rules, repr)}, which beats every permit: thaiyyal-node access rules show"
+    rule = format_permit(principal_clause(who, action, by_step=False), action, [resource])
+    lacking = why_no_policy(action, resource)
+    if lacking:
+        return f"add a rule like this one ({lacking}): {rule}"
+    offered = " (the nodes must offer the folder, by --wall-write)" if action == "write" else ""
+    instead = (
+        "" if who.workflow else " (or register the workflow, and run it by its id: this one was sent along)"
+    )
+    return f"add to the access rules{offered}{instead}: {rule}"
+
+
+def suggest_node_fix(problem: str) -> str:
+    """Of what the node itself has refused."""
+    advice = next(
+        (advice for words, advice in _ADVICE_BY_PROBLEM.items() if words in problem),
+        "it is for whoever runs the node to allow",
+    )
+    return f"no rule opens this: {advice}"
+
+
+def redact_secrets(resource: str, secrets: Iterable[tuple[str, Any]]) -> str:
+    """With `[secret NAME]` in the place of each, in whatever case: hosts are written in small letters."""
+    found = {
+        form.lower(): name
+        for secret in secrets
+        for name, text in iter_secret_parts(*secret)
+        if 0 < len(text.strip()) <= len(resource)
+        for form in iter_encoded_forms(text.strip())
+        if form.lower() in resource.lower()
+    }
+    if not found:
+        return resource
+    pattern = "|".join(map(re.escape, sorted(found, key=len, reverse=True)))
+    return re.sub(pattern, lambda form: f"{_REDACTED_PREFIX}{found[form[0]]}]", resource.lower())

@@ -1,0 +1,3 @@
+"""Rules of access in Cedar, and roles that are given for a time."""
+
+STABLE_ID = "rules"

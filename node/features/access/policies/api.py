@@ -1,0 +1,445 @@
+"""/v1/access/rules, /v1/access/grants and /v1/access/why: finer rights than roles, and roles for a time."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Annotated, Any, Final, cast
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import UPDATE_PROBLEMS, query
+from node.api.requests.bodies import ShortText, WorkflowId
+from node.api.responses.problems import invalid_query
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import INLINE_DECODE_BYTES_MAX, Call
+from node.authorization.evaluator import (
+    CLUSTER,
+    INLINE_WORKFLOW,
+    TENANT,
+    AuthorizationDecision,
+    PolicyResource,
+)
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, ROLES, Permission
+from node.authorization.policies import BUILT_IN, load_policies, rules_bytes_max
+from node.authorization.step_evaluator import StepAction
+from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from node.coordinator.state.auth.rbac import ALL, PolicyText
+from node.errors import AgreementNeeded, ThaiyyalError
+from node.features.access.policies.impact_analysis import find_changed_decisions
+from node.features.access.policies.openapi import SCHEMAS as SCHEMAS
+from node.features.access.policies.queries import (
+    GRANT_S_MAX,
+    ExplainAuthorization,
+    FindUnknownPolicyNames,
+    GetPastCalls,
+    GetPolicies,
+    GrantRoleRequest,
+    GrantView,
+    ListGrants,
+    PutPoliciesRequest,
+    RevokeGrantRequest,
+    validate_policy_text,
+)
+from node.features.access.policies.step_explanations import (
+    explain_step,
+    parse_step_name,
+    parse_step_resource,
+    referenced_steps,
+    step_policy_notes,
+)
+
+TAG: Final = "access"
+
+
+class RulesBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/access/rules`. `text`: rules in Cedar, instead of those that there are; "" takes them away. With
+    `if_revision` only those of this revision are replaced; 0: only where there are none."""
+
+    text: Annotated[str, Meta(max_length=rules_bytes_max)]
+    if_revision: Annotated[int, Meta(ge=0)] | None = None
+
+
+class PlanBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/access/rules:plan`. `days`: how far back the audit log is looked at."""
+
+    text: Annotated[str, Meta(max_length=rules_bytes_max)]
+    days: Annotated[float, Meta(gt=0, le=366)] = 30.0
+
+
+class GrantBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/access/grants`. `who` is named as approvers are, and is whoever asks without it; `workflows`: only for
+    these."""
+
+    role: Annotated[str, Meta(pattern=f"^({'|'.join(ROLES)})$")]
+    reason: Annotated[str, Meta(min_length=1, max_length=1000)]
+    who: ShortText | None = None
+    for_s: Annotated[float, Meta(ge=1, le=GRANT_S_MAX)] = 8 * 3600.0
+    workflows: Annotated[list[WorkflowId], Meta(max_length=100)] = []
+
+
+_BUILT_IN_QUERY: Final = query("built_in", {"enum": ["0", "1"]}, "1: what the roles permit, as rules.")
+
+
+@Route(
+    "GET /v1/access/rules",
+    "getRules",
+    Permission.ACCESS,
+    {200: "Rules"},
+    parameters=(_BUILT_IN_QUERY,),
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def get_rules(call: Call) -> AnyReply:
+    """The rules of the tenant, as they were written."""
+    if call.query().flag("built_in"):
+        return await _rules_reply(call, ALL, PolicyText(BUILT_IN, 0, 0.0, ""))
+    return await _rules_reply(
+        call, call.caller.tenant, await call.call_leader(GetPolicies(call.caller.tenant))
+    )
+
+
+@Route(
+    "PUT /v1/access/rules",
+    "putRules",
+    Permission.ACCESS,
+    {200: "Rules"},
+    body=RulesBody,
+    problems=UPDATE_PROBLEMS,
+    row="rules",
+)
+async def put_rules(call: Call) -> AnyReply:
+    """Replace the rules of the tenant.
+
+    They count at once on nodes that may vote, and within 5 s on the others.
+    """
+    return await _put(call, call.caller.tenant)
+
+
+async def _put(call: Call, tenant: str) -> AnyReply:
+    fields, has_external_logins = await call.read(RulesBody), call.node.authenticator.has_external_identities
+    stored = await call.call_leader(
+        PutPoliciesRequest(tenant, fields.text, fields.if_revision, has_external_logins)
+    )
+    return await _rules_reply(call, tenant, stored)
+
+
+@Route(
+    "POST /v1/access/rules:plan",
+    "planRules",
+    Permission.ACCESS,
+    {200: "RulesPlan"},
+    body=PlanBody,
+    problems=(400, 413, 503),
+    is_dry_run=True,
+)
+async def plan_rules(call: Call) -> AnyReply:
+    """What would have been decided otherwise by these rules.
+
+    The audit log's calls go through them. Allowed reads are not in it, and of people's groups those of the newest login
+    count.
+    """
+    fields = await call.read(PlanBody)
+    await validate_policy_text(fields.text)
+    tenant, now = call.caller.tenant, time.time()
+    past = await call.call_leader(GetPastCalls(tenant, now - fields.days * 86400.0))
+    cluster_text = (await call.call_leader(GetPolicies(ALL))).text
+    known = (await call.call_leader(GetPolicies(tenant))).text
+    routes = call.server.router.routes
+    found = await call.server.decode(
+        INLINE_DECODE_BYTES_MAX + 1,
+        lambda: find_changed_decisions(
+            past, routes, tenant, [cluster_text, known], [cluster_text, fields.text], now
+        ),
+    )
+    callers = {each.who for each in past.calls}
+    document = {
+        "since": time_text(past.since),
+        "notes": [
+            *await asyncio.to_thread(step_policy_notes, [cluster_text, fields.text]),
+            *await _unknown_names_in_policies(call, fields.text),
+        ],
+        "calls": sum(each.count for each in past.calls),
+        "without_groups": len({each for each in callers if each.startswith("jwt:")} - past.groups.keys()),
+        "changes": [
+            {
+                "who": each.call.who,
+                "operation": each.call.action,
+                "thing": str(each.thing),
+                "before": each.before.answer,
+                "after": each.after.answer,
+                "rules": each.after.rules or each.before.rules,
+                "count": each.call.count,
+                "last_at": time_text(each.call.last_at),
+            }
+            for each in found
+        ],
+    }
+    return Reply(as_json(document))
+
+
+@Route(
+    "GET /v1/cluster/rules",
+    "getClusterRules",
+    Permission.CLUSTER_ADMIN,
+    {200: "Rules"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def get_cluster_rules(call: Call) -> AnyReply:
+    """The rules of all tenants, and of the cluster itself."""
+    call.query()
+    return await _rules_reply(call, ALL, await call.call_leader(GetPolicies(ALL)))
+
+
+@Route(
+    "PUT /v1/cluster/rules",
+    "putClusterRules",
+    Permission.CLUSTER_ADMIN,
+    {200: "Rules"},
+    body=RulesBody,
+    problems=UPDATE_PROBLEMS,
+    row="cluster_rules",
+)
+async def put_cluster_rules(call: Call) -> AnyReply:
+    """Replace the rules of all tenants."""
+    return await _put(call, ALL)
+
+
+async def _rules_reply(call: Call, owner: str, found: PolicyText) -> Reply:
+    rules = () if found.text == BUILT_IN else load_policies(found.text)
+    notes: list[str] = []
+    if any(rule.step_actions for rule in rules):
+        with suppress(ThaiyyalError):  # the rules are in force, whether or not more can be said of them
+            cluster_text = "" if owner == ALL else (await call.call_leader(GetPolicies(ALL))).text
+            notes = await asyncio.to_thread(step_policy_notes, [cluster_text, found.text])
+            if owner != ALL:
+                notes += await _unknown_names_in_policies(call, found.text)
+    document = {
+        "notes": notes,
+        "text": found.text,
+        "revision": found.revision,
+        "changed_at": time_text(found.changed_at) if found.changed_at else None,
+        "changed_by": found.changed_by or None,
+        "rules": [
+            {
+                "id": rule.id,
+                "effect": "permit" if rule.permits else "forbid",
+                "agree": str(rule.agreement) if rule.agreement is not None else None,
+                "urgent_s": rule.urgent_s or None,
+                "of_steps": rule.step_actions,
+            }
+            for rule in rules
+        ],
+    }
+    return Reply(as_json(document))
+
+
+# ---- why ---------------------------------------------------------------------------------------------------------
+
+_RESOURCE_TYPES: Final = {
+    "workflow": "Workflow",
+    "secret": "Secret",
+    "queue": "Queue",
+    "class": "Class",
+    "connection": "Connection",
+}
+
+
+@Route(
+    "GET /v1/access/why",
+    "explainRights",
+    Permission.LOOK,
+    {200: "Rights"},
+    parameters=(
+        query(
+            "permission",
+            {"enum": [*map(str, PERMISSION_REQUIREMENTS), *STEP_RESOURCE_TYPES]},
+            "What somebody, or a step, would do.",
+        ),
+        query(
+            "who", {"type": "string", "maxLength": 300}, "As approvers are named; whoever asks without it."
+        ),
+        *(
+            query(name, {"type": "string", "maxLength": 200}, f"The {name} that it is done to.")
+            for name in _RESOURCE_TYPES
+        ),
+        query("role", {"enum": list(ROLES)}, "Of somebody who logs in by an issuer."),
+        query("groups", {"type": "string", "maxLength": 5000}, "The same, separated by commas."),
+        query("signers", {"type": "string"}, "Who has signed the workflow, with commas."),
+        query("intervention", {"enum": ["0", "1"]}, "1 evaluates the rules for a manual intervention."),
+        query("step", {"type": "string", "maxLength": 1000}, "WORKFLOW/STEP_ID: ask about this step."),
+        query(
+            "thing",
+            {"type": "string"},
+            "With `step`: HOST:PORT, the name of a secret or connection, an audience or a folder.",
+        ),
+    ),
+    problems=(400, 403, 503),
+)
+async def explain(call: Call) -> AnyReply:
+    """May somebody do that, and by which rules, role and grants?
+
+    Everybody may ask about themselves; about others those who manage access; about a step who may read its workflow.
+    """
+    parameters = call.query()
+    if "step" in parameters or "thing" in parameters or parameters.get("permission") in STEP_RESOURCE_TYPES:
+        return await _explain_step(call, parameters)
+    if parameters.get("permission") not in set(PERMISSION_REQUIREMENTS):
+        raise invalid_query("permission", f"must be one of {', '.join(PERMISSION_REQUIREMENTS)}")
+    permission = Permission(parameters["permission"])
+    if "who" in parameters:
+        with suppress(AgreementNeeded):  # that is for changes
+            await call.check(Permission.ACCESS, TENANT)
+    given = [
+        PolicyResource(kind, parameters[name])
+        for name, kind in _RESOURCE_TYPES.items()
+        if parameters.get(name)
+    ]
+    if len(given) > 1:
+        raise invalid_query(
+            "workflow", "only one thing can be asked about: workflow, secret, connection, queue or class"
+        )
+    resource = given[0] if given else CLUSTER if PERMISSION_REQUIREMENTS[permission].everywhere else TENANT
+    groups = tuple(group for group in parameters.get("groups", "").split(",") if group)[:200]
+    signers = tuple(name for name in parameters.get("signers", "").split(",") if name)[:200]
+    person = parameters.get("who", ""), parameters.get("role", ""), groups
+    explain_query = ExplainAuthorization(
+        call.caller.tenant, permission, resource, *person, signers, parameters.flag("intervention")
+    )
+    found = await call.call_leader(explain_query)
+    return _explanation_reply(
+        found.who, found.verdict, role=found.role, grants=found.grants, notes=found.notes
+    )
+
+
+async def _explain_step(call: Call, parameters: Mapping[str, str]) -> Reply:
+    if parameters.get("permission") not in STEP_RESOURCE_TYPES:
+        raise invalid_query("permission", f"of a step must be one of {', '.join(STEP_RESOURCE_TYPES)}")
+    for name in sorted(parameters.keys() - {"permission", "step", "thing"}):
+        raise invalid_query(name, "is for questions about people; one about a step has `step` and `thing`")
+    action = cast(StepAction, parameters["permission"])
+    try:
+        who = parse_step_name(call.caller.tenant, parameters.get("step", "")[:1000])
+    except ValueError as error:
+        raise invalid_query("step", str(error)) from None
+    try:
+        resource = parse_step_resource(action, parameters.get("thing", "")[:4096])
+    except ValueError as error:
+        raise invalid_query("thing", str(error)) from None
+    await call.check(Permission.WORKFLOWS, PolicyResource("Workflow", who.workflow or INLINE_WORKFLOW.name))
+    texts = [
+        text for owner in (ALL, who.tenant) if (text := (await call.call_leader(GetPolicies(owner))).text)
+    ]
+    found = await asyncio.to_thread(explain_step, texts, who, action, resource)
+    unknown = await _unknown_name_notes(call, {who.workflow: [who.step]} if who.workflow else {})
+    return _explanation_reply(str(who), found.verdict, notes=[*unknown, *found.notes])
+
+
+async def _unknown_names_in_policies(call: Call, text: str) -> list[str]:
+    """Of the names in the tenant's rules about steps: a `forbid` with a slip in one holds nobody back."""
+    return await _unknown_name_notes(call, await asyncio.to_thread(referenced_steps, text))
+
+
+async def _unknown_name_notes(call: Call, named: dict[str, list[str]]) -> list[str]:
+    """No call fails for want of these notes; a leader of an older release has none."""
+    with suppress(ThaiyyalError):
+        return await call.call_leader(FindUnknownPolicyNames(named)) if named else []
+    return []
+
+
+def _explanation_reply(
+    who: str,
+    verdict: AuthorizationDecision,
+    *,
+    role: str = "",
+    grants: Sequence[GrantView] = (),
+    notes: Sequence[str] = (),
+) -> Reply:
+    document = {
+        "who": who,
+        "answer": verdict.answer,
+        "rules": verdict.rules,
+        "permitted_by": verdict.rules if verdict.answer == "yes" else verdict.permitted_by,
+        "max_age_s": verdict.max_age_s,
+        "signers": verdict.signers,
+        "agree": [str(each) for each in verdict.agreements],
+        "problem": verdict.problem or None,
+        "role": role,
+        "grants": [_grant_json(each) for each in grants],
+        "notes": notes,
+    }
+    return Reply(as_json(document))
+
+
+# ---- grants ------------------------------------------------------------------------------------------------------
+
+
+@Route(
+    "GET /v1/access/grants",
+    "listGrants",
+    Permission.ACCESS,
+    {200: "Grants"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def list_grants(call: Call) -> AnyReply:
+    """Roles that somebody has for a time."""
+    call.query()
+    found = await call.call_leader(ListGrants(call.caller.tenant))
+    return Reply(as_json({"grants": [_grant_json(each) for each in found]}))
+
+
+@Route(
+    "POST /v1/access/grants",
+    "grantRole",
+    Permission.LOOK,
+    {201: "Grant"},
+    body=GrantBody,
+    problems=UPDATE_PROBLEMS,
+    resource="Tenant",
+)
+async def grant_role(call: Call) -> AnyReply:
+    """Give a role for a time, or ask for one: then an admin has to agree."""
+    fields = await call.read(GrantBody)
+    mutation = GrantRoleRequest(
+        call.caller.tenant,
+        f"g-{secrets.token_hex(3)}",
+        fields.who or "",
+        fields.role,
+        fields.for_s,
+        fields.reason,
+        tuple(fields.workflows),
+    )
+    return Reply(as_json(_grant_json(await call.call_leader(mutation))), status=201)
+
+
+@Route(
+    "DELETE /v1/access/grants/{id}", "revokeGrant", Permission.ACCESS, {204: None}, problems=UPDATE_PROBLEMS
+)
+async def revoke_grant(call: Call) -> AnyReply:
+    """End it before its time."""
+    await call.call_leader(RevokeGrantRequest(call.caller.tenant, call.parameters["id"][:200]))
+    return Reply(b"", status=204, content_type="")
+
+
+def _grant_json(view: GrantView) -> dict[str, Any]:
+    grant = view.grant
+    return {
+        "id": view.id,
+        "who": grant.who,
+        "role": grant.role,
+        "workflows": grant.workflows,
+        "rules": grant.rules,
+        "until": time_text(grant.until),
+        "reason": grant.reason,
+        "made_at": time_text(grant.made_at),
+        "made_by": grant.made_by,
+        "used_at": time_text(grant.used_at) if grant.used_at else None,
+        "suspended": grant.suspended,
+    }

@@ -1,0 +1,119 @@
+"""What every node knows of rules and grants, to judge the calls of its clients.
+
+A voter uses its replica while that is known to be recent (node/cluster/access_freshness.py). Every other node asks the
+leader and caches the response for `REMEMBER_S`. For a replica read, it asks a replica in its region instead, and uses
+that response only for other replica reads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final, Self
+
+from node.authorization.evaluator import AuthorizationDecision, PolicyResource
+from node.authorization.permissions import Permission
+from node.caller import Caller
+from node.cluster.access_freshness import is_irrevocable
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.local_reads.request_context import allows_local_reads
+from node.cluster.rpc.queries import LeaderCaller
+from node.coordinator.leader.security.authorization_context import caller_cache_key
+from node.coordinator.leader.security.authorizer import Authorizer
+from node.errors import ThaiyyalError
+from node.features.access.policies.queries import LEVEL, AuthorizeCall, HasPoliciesOrGrants, ReportGrantUsage
+
+CACHE_TTL_S: Final = 5.0
+USAGE_REPORT_INTERVAL_S: Final = 60.0
+"""Which grants are in use is told in one go."""
+_CACHED_MAX: Final = 10_000
+
+
+class CallAuthorizationService(BackgroundService):
+    """Implements `node.api.judging.Judging`."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        rights = node.coordinator.authorizer if node.coordinator is not None else None
+        return cls(
+            node.call_leader, rights, node.level, node.watch.is_standby, node.watch.has_current_access_data
+        )
+
+    def __init__(
+        self,
+        call_leader: LeaderCaller,
+        rights: Authorizer | None,
+        level: Callable[[], int] = lambda: LEVEL,
+        is_standby: Callable[[], bool] = lambda: False,
+        is_current: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """`rights`: of the node's replica, if it has one."""
+        self._call_leader = call_leader
+        self._rights = rights
+        self._level = level
+        self._is_standby = is_standby
+        self._is_current = is_current
+        self._loop = asyncio.get_running_loop()
+        self._has_policies_cache: dict[tuple[str, bool], tuple[bool, float]] = {}
+        self._verdicts: dict[
+            tuple[object, Permission, PolicyResource, bool], tuple[AuthorizationDecision, float]
+        ] = {}
+
+    def _may_use_replica(self, caller: Caller) -> bool:
+        return not self._is_standby() and (self._is_current() or is_irrevocable(caller))
+
+    def are_given(self, caller: Caller) -> bool | None:
+        """See Judging."""
+        if self._rights is not None and self._may_use_replica(caller):
+            return self._rights.has_rules_or_grants(caller.tenant)
+        if 1 < self._level() < LEVEL:  # a leader has said so, and may not know the question
+            return False
+        cached = self._has_policies_cache.get((caller.tenant, allows_local_reads()))
+        return cached[0] if cached is not None and cached[1] > self._loop.time() else None
+
+    async def learn(self, tenant: str) -> bool:
+        """See Judging."""
+        given = await self._call_leader(HasPoliciesOrGrants(tenant))
+        if len(self._has_policies_cache) >= _CACHED_MAX:
+            self._has_policies_cache.clear()
+        self._has_policies_cache[tenant, allows_local_reads()] = given, self._loop.time() + CACHE_TTL_S
+        return given
+
+    def is_known_to_permit(self, caller: Caller, permission: str, thing: tuple[str, str]) -> bool:
+        """See Judging."""
+        return (
+            self._rights is not None
+            and self._may_use_replica(caller)
+            and self._rights.is_known_to_permit(caller, permission, thing)
+        )
+
+    async def verdict(
+        self, caller: Caller, permission: Permission, thing: PolicyResource
+    ) -> AuthorizationDecision:
+        """See Judging."""
+        if self._rights is not None and self._may_use_replica(caller):
+            return self._rights.verdict(caller, permission, thing)
+        key = caller_cache_key(caller), permission, thing, allows_local_reads()
+        cached = self._verdicts.get(key)
+        if cached is not None and cached[1] > self._loop.time():
+            return cached[0]
+        verdict = await self._call_leader(AuthorizeCall(permission, thing))
+        if len(self._verdicts) >= _CACHED_MAX:
+            self._verdicts.clear()
+        self._verdicts[key] = verdict, self._loop.time() + CACHE_TTL_S
+        return verdict
+
+    async def run(self) -> None:
+        """See Part."""
+        while True:
+            await asyncio.sleep(USAGE_REPORT_INTERVAL_S)
+            await self.report_grant_usage()
+
+    async def report_grant_usage(self) -> None:
+        """What the leader does not hear of now it does when they are used again."""
+        used = self._rights.take_used_grants() if self._rights is not None else []
+        if used:
+            with suppress(ThaiyyalError):
+                await self._call_leader(ReportGrantUsage(used))

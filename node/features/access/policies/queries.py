@@ -1,0 +1,526 @@
+"""What nodes ask the leader about rules and grants."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.authorization.evaluator import (
+    CLUSTER,
+    TENANT,
+    UNNAMED,
+    AuthorizationDecision,
+    PolicyEvaluator,
+    PolicyResource,
+)
+from node.authorization.messages import format_policy_names
+from node.authorization.permissions import ROLES, Permission, role_in, role_rank
+from node.authorization.policies import (
+    GRANTS_RULE,
+    RESOURCE_TYPES,
+    AccessPolicy,
+    PoliciesInvalid,
+    disambiguate_names,
+    load_policies,
+    merge_policies,
+    parse_policies,
+)
+from node.caller import RECOVERY, Caller, current_caller
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.leader.security.authorization_context import grant_applies_to
+from node.coordinator.run.approvals.decisions import login_of, names_of
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.coordinator.state.auth.rbac import ALL, PolicyText, TemporaryGrant
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.resources.connections import CONNECTIONS_LEVEL
+from node.errors import AgreementNeeded, Conflict, NotFound, Problem, RequestInvalid, Unavailable
+from node.features.access.policies import state as commands
+from node.features.access.policies.impact_analysis import PastCallHistory, read_past_calls
+from node.tenants import key_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+LEVEL: Final = 5
+"""The feature level below which there are neither rules nor grants."""
+STEPS_LEVEL: Final = 7
+"""Nodes below it would let steps do what rules about them forbid."""
+GRANT_S_MAX: Final = 30 * 86400.0
+LOOKED_UP_MAX: Final = 100
+"""Workflows of one text: each takes a decision by the rules, on the leader's loop."""
+
+
+class HasPoliciesOrGrants(Query[bool], frozen=True, tag=1):
+    """Has this tenant any rules or grants?"""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    is_near = True
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> bool:
+        return leader.authorizer.has_rules_or_grants(self.tenant)
+
+
+class AuthorizeCall(Query[AuthorizationDecision], frozen=True, tag=2):
+    """May whoever asks do that?"""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    is_near = True
+    permission: Permission
+    thing: PolicyResource
+
+    async def execute(self, leader: Coordinator) -> AuthorizationDecision:
+        caller = current_caller()
+        return (
+            leader.authorizer.verdict(caller, self.permission, self.thing)
+            if caller is not None
+            else AuthorizationDecision("no")
+        )
+
+
+class GetPolicies(Query[PolicyText], frozen=True, tag=3):
+    """Of a tenant, or of `*`. Without any it is an empty text of revision 0."""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> PolicyText:
+        return leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
+
+
+class PutPoliciesRequest(Mutation[PolicyText], frozen=True, tag=143):
+    """Instead of those that there are. `if_revision`: only of these. Raises RequestInvalid, Conflict, and
+    AgreementNeeded where a rule that asks for an agreement would change. `outside`: there are logins that nobody in the
+    cluster can make."""
+
+    feature_level = LEVEL
+    asked_by = "any node"
+    tenant: str
+    text: str
+    if_revision: int | None = None
+    outside: bool = True
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> PolicyText:
+        policies = await validate_policy_text(self.text)
+        _check_level(leader, policies)
+        if not self.outside:
+            await _check_approvers_exist(leader, self.tenant, self.text, policies)
+        known = leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
+        if known.text == self.text:
+            return known
+        leader.authorizer.check_without_urgent_grants(
+            CLUSTER if self.tenant == ALL else TENANT
+        )  # which the node has not asked
+        revision = known.revision if self.if_revision is None else self.if_revision
+        texts = leader.state.rights.texts
+        cluster_texts = [texts[ALL].text] if self.tenant != ALL and ALL in texts else []
+        _check_approval_policy_changes(
+            cluster_texts, known.text, policies, CLUSTER if self.tenant == ALL else TENANT
+        )
+        _check_no_lockout(leader, self.tenant, self.text)
+        _check_temporary_author(leader, known.text, policies, CLUSTER if self.tenant == ALL else TENANT)
+        by = leader.caller_names("")[0]
+        command = commands.PutPolicies(self.tenant, self.text if policies else "", revision, by)
+        stored: PolicyText = await leader.propose(command, size=len(self.text))
+        return stored
+
+
+async def validate_policy_text(text: str) -> tuple[AccessPolicy, ...]:
+    """In a thread: the leader has to be heard meanwhile. Raises RequestInvalid, with each place."""
+    try:
+        return await asyncio.to_thread(parse_policies, text)
+    except PoliciesInvalid as error:
+        problems = [Problem(place, what) for place, what in error.problems[:50]]
+        raise RequestInvalid(str(error), code="invalid_value", status=400, problems=problems) from None
+
+
+def _check_level(leader: Coordinator, policies: tuple[AccessPolicy, ...]) -> None:
+    """Raises Conflict, Unavailable."""
+    for rule in policies:
+        if '"attr": "intervention"' in rule.canonical_json or '"attr": "parent"' in rule.canonical_json:
+            what, level = "reads context.intervention or context.parent", LEVEL_0_23
+        elif "use" in rule.step_actions or 'type": "Connection"' in rule.canonical_json:
+            what, level = "is about connections", CONNECTIONS_LEVEL
+        elif rule.step_actions or rule.reads_signers:
+            what, level = "is about steps" if rule.step_actions else "asks who has signed", STEPS_LEVEL
+        else:
+            continue
+        try:
+            leader.check_level(level)
+        except (Conflict, Unavailable) as error:
+            raise type(error)(f"the rule {rule.id!r} {what}; {error.message}") from None
+
+
+def _check_approval_policy_changes(
+    cluster_texts: list[str], before: str, policies: tuple[AccessPolicy, ...], resource: PolicyResource
+) -> None:
+    """A rule that asks for an agreement is changed or taken away with that alone: else who may change rules would lift
+    it for a minute. `above`: texts whose rules stand before these, and may have their names."""
+    caller = current_caller()
+    if caller is None or caller.method == RECOVERY:
+        return
+    meanings = {rule.canonical_json for rule in policies}
+    approval_policies = [rule for rule in load_policies(before) if rule.agreement is not None]
+    changed = {rule.id: rule for rule in approval_policies if rule.canonical_json not in meanings}
+    names = disambiguate_names(merge_policies(cluster_texts), changed) if changed else {}
+    gone = {name: changed[id] for id, name in names.items() if name not in caller.agreed}
+    if gone:
+        required = " and ".join(dict.fromkeys(str(rule.agreement) for rule in gone.values()))
+        text = (
+            f"this changes what {', '.join(gone)} says, and needs the agreement that it asks for: {required}"
+        )
+        raise AgreementNeeded(text, rules=list(gone), thing=str(resource))
+
+
+def _check_temporary_author(
+    leader: Coordinator, before: str, policies: tuple[AccessPolicy, ...], resource: PolicyResource
+) -> None:
+    """A permit outlasts the role by which it is put: who has that for a time needs an admin, as for a longer one."""
+    caller = current_caller()
+    if (
+        caller is None
+        or GRANTS_RULE in caller.agreed
+        or leader.authorizer.highest_grantable_role(caller)[1] == math.inf
+    ):
+        return
+    meanings = {rule.canonical_json for rule in load_policies(before)}
+    new = [rule.id for rule in policies if rule.permits and rule.canonical_json not in meanings]
+    if new:
+        text = (
+            f"{', '.join(new)} would permit something for longer than your role lasts: an admin has to agree"
+        )
+        raise AgreementNeeded(text, rules=[GRANTS_RULE], thing=str(resource))
+
+
+async def _check_approvers_exist(
+    leader: Coordinator, tenant: str, text: str, policies: tuple[AccessPolicy, ...]
+) -> None:
+    """Where all logins are the cluster's own: new rules are refused whose agreement nobody could give."""
+    known = leader.state.rights.texts.get(tenant)
+    meanings = {rule.canonical_json for rule in load_policies(known.text if known is not None else "")}
+    new = {
+        rule.id: rule.agreement for rule in policies if rule.agreement and rule.canonical_json not in meanings
+    }
+    none_here = "logins from outside the cluster, and this node knows none (--oidc-issuer, --api-client-ca)"
+    for id, agreement in new.items():
+        if not agreement.who.startswith(("role:", "token:", "local:")):
+            text = f"nobody could agree for {format_policy_names([id])}: {agreement.who} is for {none_here}"
+            raise RequestInvalid(text, code="nobody_could_agree", status=403)
+    gating = (
+        await asyncio.to_thread(_policies_gating_admins, text, leader.consensus_wall_time()) if new else set()
+    )
+    for id in sorted(gating & new.keys()):
+        raise RequestInvalid(
+            f"nobody could agree for {format_policy_names([id])} to the call of an admin: whoever may make API tokens "
+            f"could be two people, so it takes {none_here}. "
+            'Else leave admins out: unless { principal in Role::"admin" }',
+            code="nobody_could_agree",
+            status=403,
+        )
+
+
+def _policies_gating_admins(text: str, now: float) -> set[str]:
+    """The rules that hold some call of any admin."""
+    evaluator = PolicyEvaluator([text])
+    admin = Caller("token:", "", ROLES[-1], "token", everywhere=True, login_at=now)
+    resources = {
+        TENANT,
+        CLUSTER,
+        *evaluator.named_resources,
+        *(PolicyResource(kind, UNNAMED) for kind in ("Workflow", "Secret", "Connection", "Queue")),
+    }
+    verdicts = (
+        evaluator.decide(caller, admin.role, permission, resource, now)
+        for caller in (admin, replace(admin, intervenes=True))
+        for permission, kinds in RESOURCE_TYPES.items()
+        for resource in resources
+        if resource.kind in kinds
+    )
+    return {rule for verdict in verdicts if verdict.answer == "held" for rule in verdict.rules}
+
+
+def _check_no_lockout(leader: Coordinator, tenant: str, text: str) -> None:
+    """Rules under which whoever writes them could not change them again might leave nobody who can."""
+    caller = current_caller()
+    if caller is None or not text.strip():
+        return
+    texts = leader.state.rights.texts
+    others = [texts[owner].text for owner in (ALL, caller.tenant) if owner in texts and owner != tenant]
+    permission, resource = (
+        (Permission.CLUSTER_ADMIN, CLUSTER) if tenant == ALL else (Permission.ACCESS, TENANT)
+    )
+    role = leader.authorizer.role_of(caller, resource)
+    verdict = PolicyEvaluator([*others, text]).decide(
+        caller, role, permission, resource, leader.consensus_wall_time(), caller.agreed
+    )
+    if verdict.answer == "no":
+        why = (
+            f"{format_policy_names(verdict.rules)} forbids it"
+            if verdict.rules
+            else verdict.problem or "nothing permits it"
+        )
+        raise RequestInvalid(
+            f"under these rules {caller.subject} could not change the rules any more ({why}), and perhaps nobody could",
+            code="locked_out",
+        )
+
+
+class FindUnknownPolicyNames(Query[list[str]], frozen=True, tag=7):
+    """Notes on the workflows and steps that there are not, of these: workflow -> ids of steps. Nothing is told of one
+    that the caller may not read."""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    named: dict[str, list[str]]
+
+    async def execute(self, leader: Coordinator) -> list[str]:
+        caller, state = current_caller(), leader.state
+        if caller is None:
+            return []
+        notes = []
+        for id, steps in islice(self.named.items(), LOOKED_UP_MAX):
+            if (
+                leader.authorizer.verdict(caller, Permission.WORKFLOWS, PolicyResource("Workflow", id)).answer
+                != "yes"
+            ):
+                continue
+            found = state.workflows.get(key_of(caller.tenant, id))
+            if found is None:
+                notes.append(f"no workflow {id} is registered")
+                continue
+            current = found.current
+            known = set(state.definitions[current.plan].plan.step_ids)
+            notes += [
+                f"version {current.version} of {id} has no step {step}" for step in steps if step not in known
+            ]
+        if len(self.named) > LOOKED_UP_MAX:
+            notes.append(f"of the {len(self.named)} workflows that are named, {LOOKED_UP_MAX} were looked up")
+        return notes
+
+
+class GetPastCalls(Query[PastCallHistory], frozen=True, tag=6):
+    """Calls of a tenant since then (Unix seconds)."""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    tenant: str
+    since: float
+
+    async def execute(self, leader: Coordinator) -> PastCallHistory:
+        return await read_past_calls(leader, self.tenant, self.since)
+
+
+# ---- grants ------------------------------------------------------------------------------------------------------
+
+
+class GrantView(Struct, frozen=True, array_like=True):
+    """A role for a time, with its id."""
+
+    id: str
+    grant: TemporaryGrant
+
+
+class ListGrants(Query[list[GrantView]], frozen=True, tag=4):
+    """Those of a tenant that are not over, the ones that end first before the others."""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> list[GrantView]:
+        now = leader.cluster_clock.now()
+        found = [
+            GrantView(id, grant)
+            for (tenant, id), grant in leader.state.rights.grants.items()
+            if tenant == self.tenant and grant.until > now
+        ]
+        return sorted(found, key=lambda each: (each.grant.until, each.id))
+
+
+class GrantRoleRequest(Mutation[GrantView], frozen=True, tag=144):
+    """`who`: "" is whoever asks. Who may not give it himself asks for it: an admin agrees. Raises AgreementNeeded."""
+
+    feature_level = LEVEL
+    asked_by = "any node"
+    tenant: str
+    id: str
+    who: str
+    role: str
+    for_s: float
+    reason: str
+    workflows: tuple[str, ...] = ()
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> GrantView:
+        caller = current_caller()
+        if caller is None:
+            raise NotFound("the node itself needs no role")
+        now = leader.cluster_clock.now()
+        until = now + min(self.for_s, GRANT_S_MAX)
+        if caller.method != RECOVERY:
+            self._check_approved(leader, caller, until)
+        who = self.who or login_of(caller.subject)
+        everywhere = not self.workflows and _is_granted_by_cluster_admin(leader, caller)
+        grant = TemporaryGrant(
+            who, self.role, until, self.reason, now, caller.subject, self.workflows, everywhere=everywhere
+        )
+        stored = await leader.propose(
+            commands.PutGrant(self.tenant, self.id, grant), size=len(self.reason) + 200
+        )
+        return GrantView(self.id, stored)
+
+    def _check_approved(self, leader: Coordinator, caller: Caller, until: float) -> None:
+        """Nobody gives alone more than they have, or for longer. What rules ask of an admin who gives a role, they ask
+        here, too."""
+        rights = leader.authorizer
+        own, ends = rights.highest_grantable_role(caller)
+        may_give = rights.verdict(caller, Permission.ACCESS, TENANT).answer != "no"
+        is_enough = may_give and role_rank(self.role) <= role_rank(own) and until <= ends
+        rules = [] if is_enough or GRANTS_RULE in caller.agreed else [GRANTS_RULE]
+        as_admin = rights.verdict(replace(caller, role=ROLES[-1]), Permission.ACCESS, TENANT)
+        rules += as_admin.rules if as_admin.answer == "held" else ()
+        if rules:
+            text = f"others have to agree before the role {self.role} is given ({format_policy_names(rules)})"
+            raise AgreementNeeded(text, rules=rules, thing=str(TENANT))
+
+
+def _is_granted_by_cluster_admin(leader: Coordinator, caller: Caller) -> bool:
+    """Is it an admin of the cluster who gives a role, or are all who have agreed to it? One of a tenant could else make
+    somebody who looks after all tenants their admin."""
+    if leader.authorizer.verdict(caller, Permission.CLUSTER_ADMIN, CLUSTER).answer == "yes":
+        return True
+    request = leader.state.requests.get((caller.tenant, caller.carries))
+    return request is not None and request.agreed != () and all(each.of_cluster for each in request.agreed)
+
+
+class RevokeGrantRequest(Mutation[None], frozen=True, tag=145):
+    """End a grant. Raises NotFound."""
+
+    feature_level = LEVEL
+    asked_by = "any node"
+    tenant: str
+    id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        try:
+            await leader.propose(commands.RevokeGrant(self.tenant, self.id))
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+class ReportGrantUsage(Mutation[None], frozen=True, tag=162):
+    """Those who have these grants, each as (tenant, id), have called something."""
+
+    asked_by = "any node"
+    grants: list[tuple[str, str]]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(commands.RecordGrantUsage(self.grants), size=100 * len(self.grants))
+
+
+# ---- why ---------------------------------------------------------------------------------------------------------
+
+
+class AuthorizationExplanation(Struct, frozen=True, array_like=True):
+    """What somebody may do, and by what."""
+
+    who: str
+    role: str
+    verdict: AuthorizationDecision
+    grants: list[GrantView]
+    notes: list[str] = []
+
+
+def _suspension_note(kind: str, id: str) -> str:
+    return f"{kind} {id} is suspended after a restore or recovery; an admin can run: thaiyyal-node access confirm {id}"
+
+
+class ExplainAuthorization(Query[AuthorizationExplanation], frozen=True, tag=5):
+    """`who`: as approvers are named; "": whoever asks. Of people who log in by an issuer the leader knows role and
+    groups of the last login that it has heard of; those that are given count instead. Raises NotFound."""
+
+    method = "engine.rights"
+    asked_by = "any node"
+    tenant: str
+    permission: Permission
+    thing: PolicyResource
+    who: str = ""
+    role: str = ""
+    groups: tuple[str, ...] = ()
+    signers: tuple[str, ...] = ()
+    intervenes: bool = False
+
+    async def execute(self, leader: Coordinator) -> AuthorizationExplanation:
+        requester = current_caller()
+        if requester is None:
+            raise NotFound("the node itself may do everything")
+        caller = self._resolve_caller(leader, requester) if self.who else requester
+        if (token := leader.authorizer.token_of(caller.subject)) is not None and token.suspended:
+            return AuthorizationExplanation(
+                caller.subject, "", AuthorizationDecision("no"), [], [_suspension_note("token", token.id)]
+            )
+        if self.signers or self.thing.kind == "Workflow":  # to write a workflow is to register it
+            caller = replace(caller, signers=self.signers)
+        verdict = leader.authorizer.verdict(caller, self.permission, self.thing)
+        if self.intervenes and verdict.answer != "no":
+            stricter = leader.authorizer.verdict(
+                replace(caller, intervenes=True), self.permission, self.thing
+            )
+            verdict = verdict if stricter.answer == "yes" else stricter
+        grants = [GrantView(id, grant) for id, grant in leader.authorizer.grants_of(caller, self.thing)]
+        names, now = names_of(caller), leader.cluster_clock.now()
+        notes = [
+            _suspension_note("grant", id)
+            for (tenant, id), grant in leader.state.rights.grants.items()
+            if grant.suspended
+            and grant.until > now
+            and tenant == self.tenant
+            and grant.who in names
+            and grant_applies_to(grant, self.thing)
+        ]
+        return AuthorizationExplanation(
+            caller.subject, leader.authorizer.role_of(caller, self.thing), verdict, grants, notes
+        )
+
+    def _resolve_caller(self, leader: Coordinator, requester: Caller) -> Caller:
+        known = Caller(
+            "",
+            self.tenant,
+            self.role,
+            "jwt",
+            requester.address,
+            groups=self.groups,
+            login_at=requester.login_at,
+        )
+        id = self.who.removeprefix("token:")
+        for token in leader.state.access.tokens.values():
+            if id in (token.id, token.name) and token.tenant in (self.tenant, ALL_TENANTS):
+                subject = f"token:{token.id} ({token.name})"
+                everywhere = token.tenant == ALL_TENANTS
+                return replace(
+                    known,
+                    subject=subject,
+                    role=token.role,
+                    method="token",
+                    everywhere=everywhere,
+                    login_at=token.created_at,
+                )
+        kind, between, _ = self.who.partition(":")
+        if kind == "local":
+            return replace(known, subject=self.who, role="admin", method="local", everywhere=True)
+        known = replace(known, subject=self.who if between else f"jwt:{self.who}")
+        login = leader.authorizer.logins.get(known.subject)
+        role, everywhere = role_in(login.roles, self.tenant) if login is not None else ("", False)
+        if login is None or not role:  # nothing is told of people of other tenants
+            return known
+        return replace(
+            known, role=self.role or role, everywhere=everywhere, groups=self.groups or login.groups
+        )

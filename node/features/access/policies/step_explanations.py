@@ -1,0 +1,145 @@
+"""Rules about steps, told to people: may this step do that, and what does a text mean for all of them? Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from node.authorization.audiences import CERTIFICATE_AUDIENCE, audience_error
+from node.authorization.evaluator import INLINE_WORKFLOW, AuthorizationDecision
+from node.authorization.hosts import HostInvalid, is_ip_address, normalize_endpoint, split_endpoint
+from node.authorization.messages import SANDBOX_NOTE
+from node.authorization.policies import merge_policies
+from node.authorization.step_evaluator import (
+    DEFAULT_ALLOWED_ACTIONS,
+    StepAction,
+    StepPolicyEvaluator,
+    StepPrincipal,
+    default_decision,
+)
+from node.authorization.step_schema import STEP_RESOURCE_TYPES, actions_of, entities_in, is_step_policy
+from node.authorization.step_validation import normalize_folder
+from node.language.steps.base import Settings
+from node.language.steps.url_rules import UrlRefused, check_url
+
+_ONLY_PUBLIC: Final = Settings(
+    allow_localhost=False, allow_private_ips=False, allow_link_local=False, allow_cloud_metadata=False
+)
+_NO_SANDBOX_NOTE: Final = (
+    "until a rule names `connect` there are no walls, and Python steps write wherever their node may"
+)
+
+
+class StepDecisionExplanation(NamedTuple):
+    """`notes`: what else decides, or may surprise."""
+
+    verdict: AuthorizationDecision
+    notes: list[str]
+
+
+def parse_step_name(tenant: str, text: str) -> StepPrincipal:
+    """Of `WORKFLOW/STEP_ID`, as rules and refusals have it. Raises ValueError."""
+    workflow, _, step = text.partition("/")
+    if not workflow or not step:
+        raise ValueError("is WORKFLOW/STEP_ID, as refund/pay_out")
+    return StepPrincipal(tenant, "" if workflow == INLINE_WORKFLOW.name else workflow, unquote(step))
+
+
+def referenced_steps(text: str) -> dict[str, list[str]]:
+    """The workflows that the rules about steps name, each with those of its steps that they name."""
+    found: dict[str, set[str]] = {}
+    for policy in filter(is_step_policy, merge_policies([text]).values()):
+        for kind, id in entities_in(policy):
+            workflow, _, step = id.partition("/") if kind == "Step" else (id, "", "")
+            if kind in ("Step", "Workflow") and workflow != INLINE_WORKFLOW.name:
+                found.setdefault(workflow, set()).update([unquote(step)] if step else [])
+    return {workflow: sorted(found[workflow]) for workflow in sorted(found)}
+
+
+def parse_step_resource(action: StepAction, text: str) -> str:
+    """As rules spell it. Raises ValueError."""
+    if action == "connect":
+        try:
+            return normalize_endpoint("" if "://" in text else text)
+        except HostInvalid as error:
+            raise ValueError(f"is no HOST:PORT: {error}") from None
+    if action == "write" and not text.startswith("/"):
+        raise ValueError("is a folder, named from the root, as /data/out")
+    if not text:
+        raise ValueError(f"is required: the {STEP_RESOURCE_TYPES[action].lower()} that the step asks for")
+    return normalize_folder(text) if action == "write" else text
+
+
+def explain_step(
+    texts: Sequence[str], principal: StepPrincipal, action: StepAction, resource: str
+) -> StepDecisionExplanation:
+    """No name is looked up: one that may be public is taken for it."""
+    if action == "identity" and resource != CERTIFICATE_AUDIENCE and (reason := audience_error(resource)):
+        return StepDecisionExplanation(AuthorizationDecision("no"), [reason])
+    evaluator = StepPolicyEvaluator(texts) if texts else None
+    if action == "write" and (evaluator is None or not evaluator.requires_sandbox):
+        return StepDecisionExplanation(AuthorizationDecision("yes"), [_NO_SANDBOX_NOTE])
+    if evaluator is None or action not in evaluator.restricted_actions:
+        verdict = default_decision(action)
+        return StepDecisionExplanation(
+            verdict, [f"it is open until a rule names `{action}`"] * (verdict.answer == "yes")
+        )
+    if action != "connect":
+        return StepDecisionExplanation(evaluator.decide(principal, action, resource), [])
+    (host, port), is_public = split_endpoint(resource), _may_be_public(resource)
+    verdict, notes = evaluator.decide(principal, action, resource, is_public=is_public), []
+    if (
+        is_public
+        and not is_ip_address(host)
+        and evaluator.decide(principal, action, resource).answer != verdict.answer
+    ):
+        notes.append(f"this holds while all addresses of {host} are public")
+    if verdict.answer == "yes":
+        if not is_public:
+            notes.append(
+                "it is no public host: the node has to allow it too (--allow-private, --allow-localhost)"
+            )
+        if ":" in host:
+            notes.append("Python steps have no IPv6 behind their walls: they reach it by a name alone")
+        elif port not in evaluator.permissions_for([principal]).ports:
+            notes.append(
+                f"for `http` steps alone: Python steps reach the ports that a rule names, and {port} is none"
+            )
+    return StepDecisionExplanation(verdict, notes)
+
+
+def _may_be_public(endpoint: str) -> bool:
+    try:
+        check_url(f"https://{endpoint}/", _ONLY_PUBLIC)
+    except UrlRefused:
+        return False
+    return True
+
+
+def step_policy_notes(texts: Sequence[str]) -> list[str]:
+    """What rules that hold together mean for steps, beyond what each of them says."""
+    policies = {name: each for name, each in merge_policies(texts).items() if is_step_policy(each)}
+    restricted = {action for each in policies.values() for action in actions_of(each)}
+    permits = {name: each for name, each in policies.items() if each["effect"] == "permit"}
+    permitted = {action for each in permits.values() for action in actions_of(each)}
+    notes = []
+    if "connect" in restricted:
+        notes.append(SANDBOX_NOTE)
+    elif "write" in restricted:
+        notes.append(_NO_SANDBOX_NOTE)
+    notes += [
+        f"no rule permits `{action}`: beside a forbid, all is refused that no permit names"
+        for action in DEFAULT_ALLOWED_ACTIONS
+        if action in restricted - permitted
+    ]
+    for name, policy in permits.items():
+        kinds = {kind for kind, _ in entities_in(policy)}
+        if "connect" in actions_of(policy) and kinds.isdisjoint(("Host", "Domain")):
+            notes.append(
+                f"{name!r} names no port, and Python steps reach only those that a rule names: "
+                'resource in Domain::":443" is every public host'
+            )
+        if "write" in actions_of(policy) and "Folder" not in kinds:
+            notes.append(f"{name!r} names no folder, and only those are opened that a rule names")
+    return notes

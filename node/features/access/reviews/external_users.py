@@ -1,0 +1,73 @@
+"""Who has come with a login from outside the cluster. Nobody can ask an issuer, or a CA, whom it would let in: these
+are the people that the leader has seen, and those that the audit log names."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from node.authorization.permissions import role_in
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.state.audit.audit_records import CLUSTER, record_of
+from node.coordinator.state.auth.api_tokens import EXTERNAL_LOGIN_PREFIXES
+from node.coordinator.state.auth.rbac import ALL
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+LOOKBACK_S: Final = 366 * 86_400.0
+users_max: Final = 10_000
+_SEARCH_S: Final = 0.5
+"""For each search of the log, newest first; a list says when one has not come to its end."""
+_LOGINS: Final = frozenset({"useLogin", "finishDeviceLogin", "finishBrowserLogin"})
+_PAGE: Final = 500
+
+
+class ExternalUser(NamedTuple):
+    """`tenant`: ALL where the role is known to hold everywhere. `role` "": no record tells it."""
+
+    tenant: str
+    role: str
+    groups: tuple[str, ...]
+    seen_at: float
+
+
+async def find_external_users(
+    leader: Coordinator, tenant: str, *, with_cluster: bool
+) -> tuple[dict[str, ExternalUser], bool]:
+    """(by subject, was the whole year searched?). `with_cluster`: also those whose role holds for all tenants."""
+    head, clock = await leader.audit_log.head(), asyncio.get_running_loop().time
+    since_ms = max(leader.cluster_clock.now() - LOOKBACK_S, 0.0) * 1000
+    searches = [
+        AuditRecordFilter(tenant=tenant, who=kind, since_ms=since_ms) for kind in EXTERNAL_LOGIN_PREFIXES
+    ]
+    searches.append(
+        AuditRecordFilter(tenant=tenant, actions=_LOGINS, since_ms=since_ms)
+    )  # a busy program hides none of them
+    if with_cluster:
+        searches.append(AuditRecordFilter(tenant=CLUSTER, who=EXTERNAL_LOGIN_PREFIXES[0], since_ms=since_ms))
+    found: dict[str, ExternalUser] = {}
+    is_complete = True
+    for record_filter in searches:
+        below: int | None = head.number + 1
+        deadline = clock() + _SEARCH_S
+        while below is not None and clock() < deadline and len(found) < users_max:
+            texts, below = await leader.audit_log.newest(record_filter, below=below, limit=_PAGE)
+            for record in map(record_of, texts):
+                if record.who.startswith(EXTERNAL_LOGIN_PREFIXES) and (
+                    record.role or record.action in _LOGINS
+                ):
+                    known = found.get(record.who) or ExternalUser(tenant, "", (), 0.0)
+                    is_everywhere = known.tenant == ALL or (record.tenant == CLUSTER and bool(record.role))
+                    seen_at = max(known.seen_at, record.at / 1000)
+                    found[record.who] = ExternalUser(
+                        ALL if is_everywhere else tenant, known.role or record.role, (), seen_at
+                    )
+            await asyncio.sleep(0)
+        is_complete &= below is None
+    for login in leader.authorizer.logins.known():
+        role, is_everywhere = role_in(login.roles, tenant)
+        seen_at = max(login.issued_at, found.pop(login.subject, ExternalUser("", "", (), 0.0)).seen_at)
+        if role and (with_cluster or not is_everywhere):
+            found[login.subject] = ExternalUser(ALL if is_everywhere else tenant, role, login.groups, seen_at)
+    return found, is_complete

@@ -1,0 +1,138 @@
+"""What nodes ask the leader for a review: only those that may vote, as for API tokens."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.authorization.evaluator import TENANT
+from node.caller import Caller, current_caller
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.state.auth.rbac import ALL, PolicyText
+from node.errors import Forbidden, NotFound
+from node.features.access.reviews import state
+from node.features.access.reviews.entries import (
+    AccessReviewEntry,
+    effective_permissions,
+    last_decision,
+    list_review_entries,
+)
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class AccessReviewPage(Struct, frozen=True, array_like=True):
+    """`is_whole`: see `entries_of`. `other_tenants`: that have tokens, roles or rules, for who may look there."""
+
+    entries: list[AccessReviewEntry]
+    cursor: str | None
+    is_whole: bool
+    other_tenants: list[str]
+
+
+class ListReviewEntries(Query[AccessReviewPage], frozen=True, tag=1):
+    """Those behind an id."""
+
+    method = "engine.reviews"
+    after: str
+    limit: int
+
+    async def execute(self, leader: Coordinator) -> AccessReviewPage:
+        caller, clock = _caller(), asyncio.get_running_loop().time
+        entries, is_complete = await list_review_entries(leader, caller)
+        entries = [entry for entry in entries if entry.id > self.after]
+        page, deadline = list[AccessReviewEntry](), clock() + 2.0  # under many rules each takes a while
+        for entry in entries[: self.limit]:
+            page.append(
+                replace(
+                    entry,
+                    review=last_decision(leader, entry),
+                    may=effective_permissions(leader, entry, caller),
+                )
+            )
+            await asyncio.sleep(0)
+            if clock() > deadline:
+                break
+        cursor = page[-1].id if len(page) < len(entries) else None
+        return AccessReviewPage(page, cursor, is_complete, _other_tenants(leader, caller))
+
+
+class FindReviewEntries(Query[list[AccessReviewEntry]], frozen=True, tag=2):
+    """Those with these ids. One of `take_away` that a review has taken already is left out. Raises NotFound,
+    Forbidden."""
+
+    method = "engine.reviews"
+    keep: list[str]
+    take_away: list[str]
+
+    async def execute(self, leader: Coordinator) -> list[AccessReviewEntry]:
+        caller = _caller()
+        known = {entry.id: entry for entry in (await list_review_entries(leader, caller))[0]}
+        decisions = state.REVIEW_DECISIONS.of(leader.state)
+        owners = (caller.tenant, ALL) if caller.everywhere else (caller.tenant,)
+        for id in (*self.keep, *self.take_away):
+            before = (decisions.get((owner, id)) for owner in owners)
+            if id not in known and not (
+                id in self.take_away and any(each and not each.is_kept for each in before)
+            ):
+                raise NotFound(
+                    f"tenant {caller.tenant} has no {id!r} to review: `thaiyyal-node access review` lists all"
+                )
+        people = [id for id in self.take_away if id in known and known[id].kind == "person"]
+        request = leader.state.requests.get((caller.tenant, caller.carries))
+        if people and request is not None and request.urgent:  # it may be whoever is to agree
+            text = "rules change only when others have agreed, however urgent it is"
+            raise Forbidden(f"{people[0]} is taken away by a rule, and {text}")
+        if people:
+            leader.authorizer.check_without_urgent_grants(TENANT)
+        return [known[id] for id in (*self.keep, *self.take_away) if id in known]
+
+
+class GetPoliciesForReview(Query[PolicyText], frozen=True, tag=3):
+    """Of a tenant, or of `*`; an empty text of revision 0 without any."""
+
+    method = "engine.reviews"
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> PolicyText:
+        return leader.state.rights.texts.get(self.tenant) or PolicyText("", 0, 0.0, "")
+
+
+class RecordReviewDecisions(Mutation[None], frozen=True, tag=241):
+    """The same for all of these. After an error of unknown outcome the audit log may have them twice."""
+
+    entries: list[AccessReviewEntry]
+    is_kept: bool
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        by = _caller().subject
+        commands = [
+            state.ReviewAccess(each.tenant, each.id, each.audit_summary, self.is_kept, by)
+            for each in self.entries
+        ]
+        results = await asyncio.gather(
+            *(leader.propose(each, size=600) for each in commands), return_exceptions=True
+        )
+        for result in results:
+            if isinstance(result, BaseException):
+                raise result
+
+
+def _caller() -> Caller:
+    caller = current_caller()
+    if caller is None:
+        raise NotFound("the node itself reviews nothing")
+    return caller
+
+
+def _other_tenants(leader: Coordinator, caller: Caller) -> list[str]:
+    if not caller.everywhere:
+        return []
+    rights = leader.state.rights
+    found = {token.tenant for token in leader.state.access.tokens.values()}
+    found.update(rights.texts, (tenant for tenant, _ in rights.grants))
+    return sorted(found - {ALL, caller.tenant})[:1000]

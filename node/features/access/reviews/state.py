@@ -1,0 +1,54 @@
+"""The last answer for each entry of a review. All answers are in the audit log, where reports find them."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.tables import Rows, Table
+
+LEVEL: Final = 9
+decisions_max: Final = 50_000
+"""Of all tenants, some 200 bytes each; then the oldest tenth is forgotten."""
+
+
+class AccessReviewDecision(Struct, array_like=True, frozen=True):
+    """It belongs to its tenant; one of `*` to the cluster."""
+
+    at: float
+    by: str
+    is_kept: bool
+
+
+REVIEW_DECISIONS: Final = Table(
+    "access_reviews",
+    "tenant TEXT, id TEXT, row BLOB",
+    Rows[tuple[str, str], AccessReviewDecision],
+    home="tenant",
+)
+
+
+class ReviewAccess(Command, frozen=True, tag=241):
+    """Somebody has kept this, or has taken it away. `what`: its role, and for whom that is if not for `id` itself."""
+
+    feature_level = LEVEL
+    tenant: str
+    id: str
+    what: str
+    is_kept: bool
+    by: str
+
+    def apply(self, context: ApplyContext) -> None:
+        decisions = REVIEW_DECISIONS.of(context.state)
+        decisions[self.tenant, self.id] = AccessReviewDecision(context.now, self.by, self.is_kept)
+        if len(decisions) > decisions_max:
+            for _, key in sorted((row.at, key) for key, row in decisions.items())[: decisions_max // 10]:
+                del decisions[key]
+
+    def audit_description(self) -> AuditDescription:
+        about = f"{'keep' if self.is_kept else 'take away'}: {self.what}"
+        return AuditDescription("reviewAccess", self.id, about, self.tenant == ALL)

@@ -1,0 +1,288 @@
+"""/v1/login: how a command and the console get the token that lets their user in.
+
+Nobody is logged in here yet, so each address has a rate. Answers hold what lets in: they are in no cache, and no log.
+The audit log has who logged in, renewed and logged out, and what the issuer refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from node.api.auth.authentication import CREDENTIAL_CHARS_MAX, AuthenticatedIdentity, NoRoleAssigned
+from node.api.auth.oidc_client import DeviceLoginPending, OidcClient, OidcLogin
+from node.api.auth.origins import OriginPolicy
+from node.api.openapi.schema import SECONDS, TEXT, TEXT_OR_NULL, Json, object_of, query
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.authorization.permissions import Permission
+from node.caller import Caller, set_caller
+from node.coordinator.state.audit.audit_records import CLUSTER, DONE, ReportedCall
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.coordinator.state.feature_levels import LEVEL_0_23
+
+TAG: Final = "login"
+TAG_ABOUT: Final = "Log people in by the OpenID Connect issuer, for commands and the console"
+
+LOGINS_PER_S_MAX: Final = 10.0
+"""From one address: a command asks every five seconds, and an office may have one address."""
+
+_Token = Annotated[str, Meta(min_length=1, max_length=CREDENTIAL_CHARS_MAX)]
+_PROBLEMS: Final = (400, 403, 404, 408, 410, 413, 415, 429, 503)
+_FRESH: Final = query(
+    "fresh", {"enum": ["0", "1"]}, "1: the issuer asks who somebody is, even if it knows them still."
+)
+
+
+class DeviceBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/login/device:finish`."""
+
+    device_code: _Token
+
+
+class BrowserBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/login/browser:finish`: what the issuer has sent the browser back with, and the verifier."""
+
+    code: _Token
+    state: Annotated[str, Meta(max_length=200)]
+    verifier: Annotated[str, Meta(min_length=43, max_length=128)]
+
+
+class RefreshBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/login:renew` and `:end`."""
+
+    refresh_token: _Token
+
+
+@Route("GET /v1/login", "getLogin", Permission.OPEN, {200: "LoginWays"}, problems=(400,))
+async def get_login_options(call: Call) -> AnyReply:
+    """Where people log in, if anywhere: the address of the issuer."""
+    call.query()
+    issuer = call.node.issuer
+    return Reply(as_json({"issuer": None if issuer is None else issuer.address}))
+
+
+@Route(
+    "POST /v1/login/device",
+    "beginDeviceLogin",
+    Permission.OPEN,
+    {200: "DeviceLogin"},
+    parameters=(_FRESH,),
+    problems=_PROBLEMS,
+)
+async def start_device_login(call: Call) -> AnyReply:
+    """Begin a login of a command: somebody enters the code in a browser (RFC 8628)."""
+    # The check changes the device code, which a node of release 0.22.0 could then not poll with.
+    check_fresh = call.node.level() >= LEVEL_0_23
+    code = await _issuer(call).begin_device(fresh=call.query().flag("fresh"), check_fresh=check_fresh)
+    return Reply(as_json(code))
+
+
+@Route(
+    "POST /v1/login/device:finish",
+    "finishDeviceLogin",
+    Permission.OPEN,
+    {200: "Login", 202: "LoginWaits"},
+    body=DeviceBody,
+    problems=_PROBLEMS,
+)
+async def finish_device(call: Call) -> AnyReply:
+    """The login, when the code was entered; 202 until then.
+
+    A fresh login gets status 403 if the issuer did not authenticate the user again.
+    """
+    issuer = _issuer(call)
+    with _audit_refusals(call):
+        found = await issuer.finish_device((await call.read(DeviceBody)).device_code)
+    if isinstance(found, DeviceLoginPending):
+        return Reply(as_json({"slow_down": found.slow_down}), status=202)
+    return _login_reply(call, found)
+
+
+@Route(
+    "POST /v1/login/browser",
+    "beginBrowserLogin",
+    Permission.OPEN,
+    {200: "BrowserLogin"},
+    parameters=(_FRESH,),
+    problems=_PROBLEMS,
+)
+async def start_browser_login(call: Call) -> AnyReply:
+    """Begin a login of the console: where to send the browser (RFC 7636).
+
+    It comes back to the page that asks, which has to be of this node.
+    """
+    address, verifier = await _issuer(call).begin_browser(
+        _redirect_uri(call), fresh=call.query().flag("fresh")
+    )
+    return Reply(as_json({"address": address, "verifier": verifier}))
+
+
+@Route(
+    "POST /v1/login/browser:finish",
+    "finishBrowserLogin",
+    Permission.OPEN,
+    {200: "Login"},
+    body=BrowserBody,
+    problems=_PROBLEMS,
+)
+async def finish_browser(call: Call) -> AnyReply:
+    """The login that the browser has come back from."""
+    issuer = _issuer(call)
+    body = await call.read(BrowserBody)
+    with _audit_refusals(call):
+        login = await issuer.finish_browser(
+            _redirect_uri(call), code=body.code, state=body.state, verifier=body.verifier
+        )
+    return _login_reply(call, login)
+
+
+@Route(
+    "POST /v1/login:renew",
+    "renewLogin",
+    Permission.OPEN,
+    {200: "Login"},
+    body=RefreshBody,
+    problems=_PROBLEMS,
+)
+async def renew(call: Call) -> AnyReply:
+    """Another token, before the last one ends. The refresh token may be another one, too; then the old one is void."""
+    issuer = _issuer(call)
+    with _audit_refusals(call):
+        login = await issuer.renew((await call.read(RefreshBody)).refresh_token)
+    return _login_reply(call, login)
+
+
+@Route(
+    "POST /v1/login:end",
+    "endLogin",
+    Permission.OPEN,
+    {200: "LoginEnd"},
+    body=RefreshBody,
+    problems=_PROBLEMS,
+)
+async def end(call: Call) -> AnyReply:
+    """Have the issuer take the login back (RFC 7009), if it can. Its last token is good until its own end."""
+    issuer = _issuer(call)
+    grants, is_revoked = await issuer.log_out((await call.read(RefreshBody)).refresh_token)
+    _audit(call, grants, DONE if grants is not None else "login_expired")
+    return Reply(as_json({"revoked": is_revoked}))
+
+
+def _issuer(call: Call) -> OidcClient:
+    """Raises ApiError and Overloaded."""
+    call.query()
+    issuer = call.node.issuer
+    if issuer is None:
+        raise ApiError(
+            "not_found",
+            "this node knows no issuer at which people log in",
+            what_to_do="An operator starts every node with `--oidc-issuer` and `--oidc-client-id`. Until then an admin "
+            "makes you a token (`thaiyyal-node access create NAME`): set THAIYYAL_API_TOKEN.",
+        )
+    _origins(call).check_origin(call.request.headers)
+    call.server.rate_limiter.take(
+        f"logins from {call.caller.address}", LOGINS_PER_S_MAX, limit="logins_per_s_max"
+    )
+    return issuer
+
+
+def _origins(call: Call) -> OriginPolicy:
+    return OriginPolicy(call.node.settings.public_urls)
+
+
+def _redirect_uri(call: Call) -> str:
+    """The console, as the issuer has to know it."""
+    return f"{_origins(call).redirect_origin(call.request.headers)}/"
+
+
+def _login_reply(call: Call, login: OidcLogin) -> Reply:
+    _audit(call, login.grants, DONE)
+    return Reply(as_json(_login_json(login)))
+
+
+@contextmanager
+def _audit_refusals(call: Call) -> Iterator[None]:
+    """The server tells of each 403, but knows nobody's name; a login that has ended it does not tell."""
+    try:
+        yield
+    except NoRoleAssigned as error:
+        set_caller(_caller(call, error.identity))
+        raise
+    except ApiError as error:
+        if error.api_code == "login_expired":
+            _audit(call, None, error.api_code)
+        raise
+
+
+def _audit(call: Call, grants: AuthenticatedIdentity | None, outcome: str) -> None:
+    call.node.report_call(ReportedCall(_caller(call, grants).as_logged(), call.route.name, "", outcome))
+
+
+def _caller(call: Call, grants: AuthenticatedIdentity | None) -> Caller:
+    """Who has roles in several tenants belongs to the cluster, and so does whom nobody knows."""
+    grants = grants or AuthenticatedIdentity(call.caller.subject, call.caller.method, {})
+    tenant = next(iter(grants.roles)) if len(grants.roles) == 1 else ALL_TENANTS
+    return Caller(
+        grants.subject,
+        CLUSTER if tenant == ALL_TENANTS else tenant,
+        "",
+        grants.method,
+        call.caller.address,
+        call.caller.request_id,
+    )
+
+
+def _login_json(login: OidcLogin) -> dict[str, Any]:
+    return {
+        "token": login.token,
+        "expires_in_s": round(login.expires_in_s, 3),
+        "refresh_token": login.refresh_token,
+        "subject": login.grants.subject,
+    }
+
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "LoginWays": object_of({"issuer": TEXT_OR_NULL}),
+    "DeviceLogin": object_of(
+        {
+            "device_code": {
+                **TEXT,
+                "description": "For `POST /v1/login/device:finish`; nobody else may see it.",
+            },
+            "user_code": {**TEXT, "description": "What somebody enters at `address`."},
+            "address": TEXT,
+            "address_with_code": {**TEXT_OR_NULL, "description": "The same, with the code filled in."},
+            "expires_in_s": SECONDS,
+            "interval_s": {**SECONDS, "description": "Between two questions whether it was entered."},
+        }
+    ),
+    "LoginWaits": object_of(
+        {"slow_down": {"type": "boolean", "description": "Ask 5 s later than before from now on."}}
+    ),
+    "BrowserLogin": object_of(
+        {
+            "address": {**TEXT, "description": "Of the issuer, for the browser."},
+            "verifier": {**TEXT, "description": "For `POST /v1/login/browser:finish`; it stays in the tab."},
+        }
+    ),
+    "Login": object_of(
+        {
+            "token": {**TEXT, "description": "For `Authorization: Bearer TOKEN`."},
+            "expires_in_s": SECONDS,
+            "refresh_token": {
+                **TEXT_OR_NULL,
+                "description": "For `POST /v1/login:renew`; null: log in again.",
+            },
+            "subject": TEXT,
+        }
+    ),
+    "LoginEnd": object_of(
+        {"revoked": {"type": "boolean", "description": "False: the issuer takes nothing back."}}
+    ),
+}

@@ -1,0 +1,3 @@
+"""API tokens, logins and quotas."""
+
+STABLE_ID = "access"

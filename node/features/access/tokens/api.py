@@ -1,0 +1,361 @@
+"""/v1/whoami and /v1/access: who one is, API tokens, and what each tenant may have.
+
+Every node answers for the whole cluster. A token's text is in the answer to its creation and nowhere else.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from node.api.auth.authentication import TENANT_NAME
+from node.api.openapi.schema import (
+    COUNT_OR_NULL,
+    TEXT,
+    TIME,
+    TIME_OR_NULL,
+    UPDATE_PROBLEMS,
+    Json,
+    object_of,
+    ref,
+)
+from node.api.responses.problems import ApiError
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.api.shared.queries import ListPermissions
+from node.authorization.permissions import ROLES, Permission, list_permissions
+from node.caller import person_of
+from node.coordinator.state.auth.access import QUOTA_ADMISSION_FIELDS, QUOTA_SCHEDULING_FIELDS, Quota
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken
+from node.coordinator.state.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
+from node.errors import NotFound, Problem
+from node.features.access.tokens.background import ApiAccess
+from node.features.access.tokens.leader import needs_cost_level
+from node.features.access.tokens.queries import ConfirmApiTokenRequest, ConfirmGrantRequest
+from node.language.policies import policy, resources
+
+TAG: Final = "access"
+TAG_ABOUT: Final = "Who is let in: tokens of the API, quotas of tenants"
+
+RECOVERY_S: Final = 3600.0
+ttl_s_max: Final = 3650 * 86400.0
+_Count = Annotated[int, Meta(ge=0, le=1 << 50)]
+_Millicpu = Annotated[int, Meta(ge=resources.millicpu_min, le=resources.millicpu_max)]
+_Memory = Annotated[int, Meta(ge=resources.memory_min, le=resources.memory_max)]
+_Share = Annotated[float, Meta(ge=policy.weight_min, le=policy.weight_max)]
+
+
+class ApiTokenBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/access/tokens`. `tenant` `*`: all of them; without one the caller's. With `documents_only` it runs
+    trusted documents of GraphQL, and is refused everywhere else."""
+
+    name: Annotated[str, Meta(min_length=1, max_length=100)]
+    role: Annotated[str, Meta(pattern=f"^({'|'.join(ROLES)})$")] = "viewer"
+    tenant: Annotated[str, Meta(max_length=63)] | None = None
+    ttl_s: Annotated[float, Meta(ge=1, le=ttl_s_max)] = 90 * 86400.0
+    requests_per_s_max: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
+    documents_only: bool = False
+
+
+class QuotaBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/access/quotas/{tenant}`. Null is as for every tenant. Each of `millicpu_max`, `memory_bytes_max` and
+    `share` stays as it is when it is left out. The other four are set together: what is left out of them is null,
+    unless the body has only those three."""
+
+    executions_live_max: _Count | UnsetType | None = UNSET
+    tasks_queued_max: _Count | UnsetType | None = UNSET
+    state_bytes_max: _Count | UnsetType | None = UNSET
+    payload_bytes_max: _Count | UnsetType | None = UNSET
+    millicpu_max: _Millicpu | UnsetType | None = UNSET
+    memory_bytes_max: _Memory | UnsetType | None = UNSET
+    share: _Share | UnsetType | None = UNSET
+
+
+@Route("GET /v1/whoami", "whoAmI", Permission.LOOK, {200: "WhoAmI"}, is_region_local=True)
+async def whoami(call: Call) -> AnyReply:
+    """Who the caller is and what it may do.
+
+    A console shows no more than that.
+    """
+    caller = call.caller
+    document = {
+        "subject": caller.subject,
+        "person": person_of(caller.subject),
+        "method": caller.method,
+        "tenant": caller.tenant,
+        "everywhere": caller.everywhere,
+        "role": caller.role,
+        "permissions": await call.call_leader(ListPermissions()) if caller.asks else list_permissions(caller),
+    }
+    return Reply(as_json(document))
+
+
+@Route(
+    "GET /v1/ca.crt",
+    "getCa",
+    Permission.OPEN,
+    {200: ""},
+    problems=(400, 404),
+    content="application/x-pem-file",
+)
+async def get_ca(call: Call) -> AnyReply:
+    """The cluster's certificate, for clients to trust.
+
+    It proves nothing by itself: compare its fingerprint with one from the node.
+    """
+    call.query()
+    found = call.node.trusted_certificate()
+    if not found:
+        text = "this API speaks plain HTTP, or has a certificate of an authority outside the cluster"
+        raise ApiError("not_found", text)
+    return Reply(found.encode(), content_type="application/x-pem-file")
+
+
+@Route(
+    "POST /v1/access/tokens",
+    "createApiToken",
+    Permission.ACCESS,
+    {201: "NewApiToken"},
+    body=ApiTokenBody,
+    problems=UPDATE_PROBLEMS,
+    is_secret=True,
+)
+async def create_token(call: Call) -> AnyReply:
+    """A token for the API; its text is in this answer only."""
+    fields = await call.read(ApiTokenBody)
+    if fields.documents_only:  # an earlier leader would make one that may do all that its role may
+        call.check_level(GRAPHQL_LEVEL, "tokens for trusted documents")
+    token, text = await call.node.service(ApiAccess).create(
+        name=fields.name,
+        tenant=fields.tenant or call.caller.tenant,
+        role=fields.role,
+        ttl_s=fields.ttl_s,
+        requests_per_s_max=fields.requests_per_s_max,
+        documents_only=fields.documents_only,
+    )
+    return Reply(as_json({**_token_json(token), "text": text}), status=201)
+
+
+@Route(
+    "POST /v1/access/tokens:recover",
+    "recoverAccess",
+    Permission.ACCESS,
+    {201: "NewApiToken"},
+    problems=UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    is_secret=True,
+)
+async def recover(call: Call) -> AnyReply:
+    """An admin's token for whoever reads a node's disk: for an hour no rule binds it.
+
+    Only the credential of the user that runs the node gets one.
+    """
+    if call.request.body_exists:
+        await call.body()
+    if call.caller.method != "local":
+        text = "this is for the user that runs the node: `thaiyyal-node access recover --data-dir DIR`"
+        raise NotFound(text)
+    token, text = await call.node.service(ApiAccess).create(
+        name="recovered admin",
+        tenant=ALL_TENANTS,
+        role="admin",
+        ttl_s=90 * 86400.0,
+        policy_bypass_s=RECOVERY_S,
+    )
+    return Reply(as_json({**_token_json(token), "text": text}), status=201)
+
+
+@Route(
+    "GET /v1/access/tokens",
+    "listApiTokens",
+    Permission.ACCESS,
+    {200: "ApiTokens"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def list_tokens(call: Call) -> AnyReply:
+    """The API tokens of the tenant.
+
+    All of them when the role holds everywhere.
+    """
+    call.query()
+    return Reply(
+        as_json({"tokens": [_token_json(token) for token in await call.node.service(ApiAccess).tokens()]})
+    )
+
+
+@Route(
+    "DELETE /v1/access/tokens/{id}",
+    "revokeApiToken",
+    Permission.ACCESS,
+    {204: None},
+    problems=(404, 429, 503, 507),
+)
+async def revoke_token(call: Call) -> AnyReply:
+    """Nobody is let in with it any more.
+
+    That is durable at the answer; nodes without a replica know some seconds later.
+    """
+    await call.node.service(ApiAccess).revoke(call.parameters["id"][:100])
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "POST /v1/access/tokens/{id}/confirm",
+    "confirmApiToken",
+    Permission.ACCESS,
+    {204: None},
+    problems=UPDATE_PROBLEMS,
+)
+async def confirm_token(call: Call) -> AnyReply:
+    """Make a suspended token valid again.
+
+    A restore or recovery suspends all tokens. Confirming a token that is not suspended has no effect.
+    """
+    if call.request.body_exists:
+        await call.body()
+    await call.call_leader(ConfirmApiTokenRequest(call.parameters["id"][:100]))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "POST /v1/access/grants/{id}/confirm",
+    "confirmGrant",
+    Permission.ACCESS,
+    {204: None},
+    problems=UPDATE_PROBLEMS,
+)
+async def confirm_grant(call: Call) -> AnyReply:
+    """Make a suspended temporary grant valid again.
+
+    A restore or recovery suspends all grants. Confirming a grant that is not suspended has no effect.
+    """
+    if call.request.body_exists:
+        await call.body()
+    await call.call_leader(ConfirmGrantRequest(call.caller.tenant, call.parameters["id"][:200]))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route("GET /v1/access/quotas", "listQuotas", Permission.CLUSTER, {200: "Quotas"}, problems=(400, 503))
+async def list_quotas(call: Call) -> AnyReply:
+    """Tenants with limits of their own."""
+    call.query()
+    found = await call.node.service(ApiAccess).quotas()
+    return Reply(as_json({"quotas": [_quota_json(tenant, quota) for tenant, quota in found.items()]}))
+
+
+async def _quota_before(call: Call) -> object:
+    quota = (await call.node.service(ApiAccess).quotas()).get(call.parameters["tenant"], Quota())
+    return {name: limit for name in quota.__struct_fields__ if (limit := getattr(quota, name)) is not None}
+
+
+@Route(
+    "PUT /v1/access/quotas/{tenant}",
+    "setQuota",
+    Permission.CLUSTER_ADMIN,
+    {200: "Quota"},
+    body=QuotaBody,
+    problems=UPDATE_PROBLEMS,
+    row="quotas tenant",
+    before=_quota_before,
+)
+async def set_quota(call: Call) -> AnyReply:
+    """Limit what a tenant may have at once.
+
+    An empty object takes the tenant's own limits away, but for processors, memory and share: null does that.
+    """
+    tenant = call.parameters["tenant"]
+    if not TENANT_NAME.fullmatch(tenant):
+        text = "a tenant's name has letters, digits, '.', '_' and '-', at most 63"
+        raise ApiError("invalid_value", text, problems=[Problem(path="tenant", message=text)])
+    fields = await call.read(QuotaBody)
+    given = {
+        name: value for name in fields.__struct_fields__ if (value := getattr(fields, name)) is not UNSET
+    }
+    quota, keep = Quota(**given), tuple(name for name in QUOTA_SCHEDULING_FIELDS if name not in given)
+    if given and given.keys().isdisjoint(QUOTA_ADMISSION_FIELDS):
+        keep += QUOTA_ADMISSION_FIELDS
+    if needs_cost_level(quota, keep):
+        call.check_level(COST_LEVEL, "quotas of processors and memory, and shares,")
+    return Reply(
+        as_json(_quota_json(tenant, await call.node.service(ApiAccess).set_quota(tenant, quota, keep)))
+    )
+
+
+def _token_json(token: ApiToken) -> dict[str, Any]:
+    return {
+        "id": token.id,
+        "name": token.name,
+        "tenant": token.tenant,
+        "role": token.role,
+        "created_at": time_text(token.created_at),
+        "created_by": token.created_by,
+        "expires_at": time_text(token.expires_at),
+        "used_at": time_text(token.used_at) if token.used_at else None,
+        "requests_per_s_max": token.requests_per_s_max,
+        "documents_only": token.documents_only,
+        "suspended": token.suspended,
+    }
+
+
+def _quota_json(tenant: str, quota: Quota) -> dict[str, Any]:
+    return {"tenant": tenant, **{name: getattr(quota, name) for name in quota.__struct_fields__}}
+
+
+_API_TOKEN: Final = object_of(
+    {
+        "id": TEXT,
+        "name": TEXT,
+        "tenant": {"type": "string", "description": "`*`: all of them."},
+        "role": {"enum": list(ROLES)},
+        "created_at": TIME,
+        "created_by": TEXT,
+        "expires_at": TIME,
+        "used_at": {**TIME_OR_NULL, "description": "To the minute; null: never."},
+        "requests_per_s_max": {"type": "number", "description": "On each node; 0: no limit of its own."},
+        "documents_only": {"type": "boolean", "description": "It runs trusted documents, and nothing else."},
+        "suspended": {"type": "boolean", "description": "The token is rejected until an admin confirms it."},
+    }
+)
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "WhoAmI": object_of(
+        {
+            "subject": TEXT,
+            "person": {"type": "string", "description": "The same after a new login; drafts go by it."},
+            "method": {"enum": ["none", "local", "token", "jwt", "certificate", "recovery"]},
+            "tenant": TEXT,
+            "everywhere": {"type": "boolean", "description": "The role holds for every tenant."},
+            "role": {"enum": list(ROLES)},
+            "permissions": {"type": "array", "items": {"enum": [str(each) for each in Permission]}},
+        }
+    ),
+    "ApiToken": _API_TOKEN,
+    "NewApiToken": object_of(
+        {**_API_TOKEN["properties"], "text": {"type": "string", "description": "The token; shown only here."}}
+    ),
+    "ApiTokens": object_of({"tokens": {"type": "array", "items": ref("ApiToken")}}),
+    "Quota": object_of(
+        {
+            "tenant": TEXT,
+            "executions_live_max": COUNT_OR_NULL,
+            "tasks_queued_max": COUNT_OR_NULL,
+            "state_bytes_max": COUNT_OR_NULL,
+            "payload_bytes_max": COUNT_OR_NULL,
+            "millicpu_max": {
+                **COUNT_OR_NULL,
+                "description": "Thousandths of processors that its running steps have at once: what those with "
+                "`resources` reserve, and one processor for each computing step without.",
+            },
+            "memory_bytes_max": {**COUNT_OR_NULL, "description": "That its running steps reserve at once."},
+            "share": {
+                "type": ["number", "null"],
+                "description": "Its weight among tenants that wait; null: 1.",
+            },
+        }
+    ),
+    "Quotas": object_of({"quotas": {"type": "array", "items": ref("Quota")}}),
+}

@@ -1,0 +1,355 @@
+"""API tokens and quotas on every node: who is let in here, and what admins ask.
+
+A voter uses its own replica while that is known to be recent (node/cluster/access_freshness.py). Every other node asks
+the leader and caches the response for `remember_s`, so it can accept a revoked token for that long. A voter also asks
+about tokens that its replica does not have, because they may be new.
+In a cluster of several regions a replica of its own region answers in the leader's place, for a request that reads
+near and while the region is cut off.
+
+Who may do what in which tenant is decided by the leader, by the caller that the request came from.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Self, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from node import clocks
+from node.api.auth.authentication import TENANT_NAME, printable
+from node.authorization.permissions import ROLES
+from node.caller import Caller, acting_as, current_caller
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.local_reads.replica import LocalReadServer
+from node.cluster.local_reads.request_context import allows_local_reads
+from node.cluster.local_reads.wire import decoded
+from node.cluster.membership.facts import UnaryRpc
+from node.cluster.rpc.leader_client import LeaderClient
+from node.coordinator.state.auth.access import QUOTA_SCHEDULING_FIELDS, Quota
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS, ApiToken, new_secret
+from node.errors import (
+    Forbidden,
+    NotFound,
+    NotLeader,
+    OutcomeUnknown,
+    RequestInvalid,
+    ThaiyyalError,
+    Unavailable,
+)
+from node.features.access.tokens.leader import AccessRegistry, may_see
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AccessServiceSettings:
+    """Numbers of the access to the API."""
+
+    cache_ttl_s: float = 5.0
+    """Time for which a node without a replica caches a token lookup. A revoked token is rejected after this time."""
+    cached_max: int = 10_000
+    """Maximum cached token lookups, including unknown IDs, about 300 bytes each. The oldest is evicted first."""
+    lookups_per_s_max: int = 100
+    """Maximum lookups of uncached tokens per second, so that guessing cannot overload the leader. Further requests get
+    HTTP 503."""
+    patience_s: float = 5.0
+    """Time to wait for a leader to verify a token before the request gets HTTP 503."""
+    used_every_s: float = 60.0
+    """Interval at which a node reports recently used tokens to the leader, in one batch."""
+
+
+class _Find(Struct, frozen=True):
+    id: str
+
+
+class _Create(Struct, frozen=True):
+    token: ApiToken
+    ttl_s: float
+
+
+class _Used(Struct, frozen=True):
+    ids: list[str]
+
+
+class _SetQuota(Struct, frozen=True):
+    tenant: str
+    quota: Quota
+    keep: tuple[str, ...] = QUOTA_SCHEDULING_FIELDS
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class ApiAccess(BackgroundService):
+    """Of one node. On nodes with a replica it answers the others while it leads."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        registry = AccessRegistry(node.coordinator) if node.coordinator is not None else None
+        return cls(calls=node.calls, watch=node.watch, registry=registry, near=node.local_replica)
+
+    def __init__(
+        self,
+        *,
+        calls: UnaryRpc,
+        watch: LeaderWatch,
+        registry: AccessRegistry | None,
+        near: LocalReadServer | None = None,
+        settings: AccessServiceSettings | None = None,
+        clock: Callable[[], float] = clocks.elapsed,
+        rng: random.Random | None = None,
+    ) -> None:
+        """`admitting`: None on nodes without a replica."""
+        self._registry = registry
+        self._watch = watch
+        self._settings = settings or AccessServiceSettings()
+        self._clock = clock
+        self._leader_client = LeaderClient(calls, watch, clock=clock, rng=rng)
+        self._cache: OrderedDict[tuple[str, bool], tuple[ApiToken | None, float]] = OrderedDict()
+        """By id, and whether a replica may have told it."""
+        self._lookups = (0.0, 0)  # (second, questions in it)
+        self._used: dict[str, None] = {}
+        if registry is not None:
+            self._serve(calls, registry)
+            if near is not None:
+                near.serve("access.find", partial(_find_locally, registry))
+
+    # ---- who is let in --------------------------------------------------------------------------------------------
+
+    async def find(self, id: str) -> ApiToken | None:
+        """See authentication.TokenSource."""
+        if self._registry is not None and self._watch.has_current_access_data():
+            token = self._registry.find_token(id)
+            if token is not None or self._registry.is_leading:
+                return token
+        now = self._clock()
+        is_local_read = self._watch.vicinity is not None and (
+            allows_local_reads() or self._leader_client.is_cut_off()
+        )
+        cached = self._cache.get((id, is_local_read))
+        if cached is not None and cached[1] > now:
+            return cached[0]
+        self._count_lookup(now)
+        with acting_as(None):
+            found = await self._find(id, is_local_read=is_local_read)
+        self._cache[id, is_local_read] = (found, now + self._settings.cache_ttl_s)
+        self._cache.move_to_end((id, is_local_read))
+        if len(self._cache) > self._settings.cached_max:
+            self._cache.popitem(last=False)
+        return found
+
+    async def _find(self, id: str, *, is_local_read: bool) -> ApiToken | None:
+        """One that no replica knows may be new: only the leader says that there is none."""
+        found: ApiToken | None = None
+        if is_local_read and (
+            response := await self._leader_client.call_local_replica("access.find", _encode(_Find(id)))
+        ):
+            found = msgspec.msgpack.decode(response, type=ApiToken | None)
+        try:
+            return found or await self._call_leader(
+                "find", _Find(id), ApiToken | None, self._settings.patience_s
+            )
+        except (Unavailable, OutcomeUnknown) as error:
+            if self._watch.vicinity is None:
+                raise Unavailable(
+                    f"this node cannot check whether the token is still valid: {error.message}"
+                ) from None
+            if not is_local_read and self._leader_client.is_cut_off():  # it was not, when it began to ask
+                return await self._find(id, is_local_read=True)
+            raise Unavailable(f"this region cannot tell whether the token is good: {error.message}") from None
+
+    def _count_lookup(self, now: float) -> None:
+        second, count = self._lookups
+        if int(now) != second:
+            second, count = int(now), 0
+        if count >= self._settings.lookups_per_s_max:
+            raise Unavailable("too many unknown tokens are shown to this node; try again in a second")
+        self._lookups = (second, count + 1)
+
+    def used(self, token: ApiToken) -> None:
+        """See authentication.TokenSource."""
+        self._used[token.id] = None
+
+    async def run(self) -> None:
+        """Until cancelled: tell the leader which tokens are in use."""
+        while True:
+            await asyncio.sleep(self._settings.used_every_s)
+            ids, self._used = list(self._used), {}
+            if not ids:
+                continue
+            try:
+                await self._call_leader("used", _Used(ids), None, self._settings.patience_s)
+            except ThaiyyalError as error:  # it is told again when they are seen again
+                log.debug("uses were not told", extra={"event": "access.uses_lost", "reason": error.message})
+
+    # ---- what admins ask --------------------------------------------------------------------------------------------
+
+    async def create(
+        self,
+        *,
+        name: str,
+        tenant: str,
+        role: str,
+        ttl_s: float,
+        requests_per_s_max: float = 0.0,
+        policy_bypass_s: float = 0.0,
+        documents_only: bool = False,
+    ) -> tuple[ApiToken, str]:
+        """A new token and its text, which is kept nowhere. `above_s`: so long no rule binds it. Raises RequestInvalid,
+        Forbidden, Overloaded."""
+        if role not in ROLES:
+            raise RequestInvalid(f"{role!r} is no role; there are {', '.join(ROLES)}")
+        if tenant != ALL_TENANTS:
+            check_tenant(tenant)
+        caller = current_caller()
+        secret = new_secret()
+        token = ApiToken(
+            secret.id,
+            secret.hash,
+            printable(name),
+            tenant,
+            role,
+            created_at=0.0,  # the leader knows the time
+            expires_at=0.0,
+            created_by=caller.subject if caller is not None else "this node",
+            requests_per_s_max=requests_per_s_max,
+            above_until=policy_bypass_s,  # the leader knows the time
+            documents_only=documents_only,
+        )
+        return await self._call_leader("create", _Create(token, ttl_s), ApiToken), secret.text
+
+    async def tokens(self) -> list[ApiToken]:
+        """Those of the caller's tenant; for one whose role holds everywhere all of them."""
+        found: list[ApiToken] = await self._call_leader("tokens", _Find(""), list[ApiToken])
+        return found
+
+    async def revoke(self, id: str) -> None:
+        """Raises NotFound."""
+        self._cache.pop((id, False), None)
+        self._cache.pop((id, True), None)
+        was_in_doubt = False
+
+        def note_in_doubt() -> None:
+            nonlocal was_in_doubt
+            was_in_doubt = True
+
+        try:
+            await self._leader_client.call(
+                "access.revoke",
+                _encode(_Find(id)),
+                patience_s=20.0,
+                repeatable=True,
+                once_unknown=note_in_doubt,
+            )
+        except NotFound:
+            if not was_in_doubt:
+                raise
+        if self._watch.vicinity is not None:
+            self._watch.vicinity.reads.invalidate_floor()
+
+    async def quotas(self) -> dict[str, Quota]:
+        """By tenant."""
+        found: dict[str, Quota] = await self._call_leader("quotas", _Find(""), dict[str, Quota])
+        return found
+
+    async def set_quota(
+        self, tenant: str, quota: Quota, keep: tuple[str, ...] = QUOTA_SCHEDULING_FIELDS
+    ) -> Quota:
+        """The fields of `keep` stay as they are. Durable when it returns what holds."""
+        check_tenant(tenant)
+        found: Quota | None = await self._call_leader(
+            "set_quota", _SetQuota(tenant, quota, keep), Quota | None
+        )
+        return quota if found is None else found
+
+    async def _call_leader(
+        self, method: str, request: Struct, response_type: Any, patience_s: float = 20.0
+    ) -> Any:
+        raw = await self._leader_client.call(
+            f"access.{method}", _encode(request), patience_s=patience_s, repeatable=True
+        )
+        return msgspec.msgpack.decode(raw, type=response_type)
+
+    # ---- on the leader ----------------------------------------------------------------------------------------------
+
+    def _serve(self, calls: UnaryRpc, registry: AccessRegistry) -> None:
+        async def find(request: _Find) -> ApiToken | None:
+            return registry.find_token(request.id)
+
+        async def create(request: _Create) -> ApiToken:
+            _check_may_create(current_caller(), request.token)
+            return await registry.create(request.token, request.ttl_s)
+
+        async def tokens(_: _Find) -> list[ApiToken]:
+            caller = current_caller()
+            return [token for token in await registry.tokens() if may_see(caller, token)]
+
+        async def revoke(request: _Find) -> None:
+            token = registry.find_token(request.id)
+            if token is None or not may_see(current_caller(), token):
+                raise NotFound(f"there is no API token {request.id!r}")
+            await registry.revoke(request.id)
+
+        async def used(request: _Used) -> None:
+            await registry.record_usage(request.ids)
+
+        async def quotas(_: _Find) -> dict[str, Quota]:
+            return await registry.quotas()
+
+        async def set_quota(request: _SetQuota) -> Quota | None:
+            return await registry.set_quota(request.tenant, request.quota, request.keep)
+
+        def register(method: str, kind: type[T], handler: Callable[[T], Awaitable[Any]]) -> None:
+            decode = msgspec.msgpack.Decoder(kind).decode
+
+            async def serve(sender: str, payload: bytes) -> bytes:
+                if not registry.is_leading:
+                    leader = self._watch.leader_id
+                    raise NotLeader("this node does not lead; nothing was changed", leader_id=leader)
+                try:
+                    request = decode(payload)
+                except msgspec.MsgspecError as error:
+                    raise RequestInvalid(f"{sender} asked what cannot be read: {error}") from error
+                return _encode(await handler(request))
+
+            calls.serve(f"access.{method}", serve)
+
+        register("find", _Find, find)
+        register("create", _Create, create)
+        register("tokens", _Find, tokens)
+        register("revoke", _Find, revoke)
+        register("used", _Used, used)
+        register("quotas", _Find, quotas)
+        register("set_quota", _SetQuota, set_quota)
+
+
+async def _find_locally(registry: AccessRegistry, payload: bytes) -> bytes:
+    return _encode(registry.find_token(decoded(payload, _Find).id))
+
+
+def check_tenant(tenant: str) -> None:
+    """Raises RequestInvalid for what is no name of a tenant."""
+    if not TENANT_NAME.fullmatch(tenant):
+        raise RequestInvalid(
+            f"{printable(tenant, 80)!r} is no name of a tenant: letters, digits, '.', '_' and '-', at most 63"
+        )
+
+
+def _check_may_create(caller: Caller | None, token: ApiToken) -> None:
+    """Nobody gives what he does not have."""
+    if caller is None:
+        return
+    if not may_see(caller, token):
+        raise Forbidden(f"{caller.subject} is admin of tenant {caller.tenant}, and makes tokens for it only")

@@ -1,0 +1,117 @@
+"""API tokens and quotas on the side of the leader: a request becomes a command.
+
+Part of the coordinator, in a file of its own: it uses the coordinator's parts.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from node.authorization.permissions import ROLES, Permission, permits, role_rank
+from node.caller import Caller, current_caller
+from node.coordinator.run import commands as c
+from node.coordinator.state.auth.access import (
+    NO_QUOTA,
+    QUOTA_ADMISSION_FIELDS,
+    QUOTA_SCHEDULING_FIELDS,
+    Quota,
+)
+from node.coordinator.state.auth.api_tokens import ApiToken
+from node.coordinator.state.feature_levels import COST_LEVEL, GRAPHQL_LEVEL
+from node.errors import Forbidden
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class AccessRegistry:
+    """Of one replica; what changes something, and the lists, only while it leads."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._coordinator = coordinator
+
+    @property
+    def is_leading(self) -> bool:
+        """Would it be asked in vain?"""
+        return self._coordinator.is_leading
+
+    def find_token(self, id: str) -> ApiToken | None:
+        """As this replica knows it, leading or not."""
+        return self._coordinator.replica.state.access.tokens.get(id)
+
+    async def create(self, token: ApiToken, ttl_s: float) -> ApiToken:
+        """Durable when it returns. Raises Forbidden for a role that the caller has not."""
+        if token.documents_only:
+            self._coordinator.check_level(GRAPHQL_LEVEL)
+        now = self._coordinator.cluster_clock.now()
+        ttl_s = min(ttl_s, self._latest_expiry(current_caller(), token.role) - now)
+        above_until = now + token.above_until if token.above_until else 0.0
+        by = self._coordinator.authorizer.token_of(token.created_by)
+        through = by.external_creator if by is not None and self._coordinator.cluster_level() >= 5 else ""
+        token = replace(token, expires_at=now + ttl_s, above_until=above_until, made_through=through)
+        command = c.CreateApiToken(token)
+        created: ApiToken = await self._coordinator.propose(command, size=len(token.name) + 200)
+        return created
+
+    def _latest_expiry(self, caller: Caller | None, role: str) -> float:
+        """Until when a token may be good: who makes it by a role for a time has no login that outlives that."""
+        if caller is None:
+            return math.inf
+        own, until = self._coordinator.authorizer.highest_grantable_role(caller)
+        if role_rank(role) > role_rank(own):
+            text = (
+                f"{caller.subject} makes tokens by a rule, and as {own or 'nobody'} none with the role {role}"
+            )
+            raise Forbidden(text)
+        if role == ROLES[-1] and until < math.inf:  # what that one made would last
+            raise Forbidden(f"{caller.subject} is admin for a time, and makes no token of an admin")
+        return until
+
+    async def tokens(self) -> list[ApiToken]:
+        """All of them, newest last."""
+        await self._coordinator.read_barrier()
+        return sorted(
+            self._coordinator.replica.state.access.tokens.values(),
+            key=lambda each: (each.created_at, each.id),
+        )
+
+    async def revoke(self, id: str) -> None:
+        """Raises NotFound."""
+        await self._coordinator.propose(c.RevokeApiToken(id))
+
+    async def record_usage(self, ids: list[str]) -> None:
+        """Remember that they were."""
+        await self._coordinator.propose(c.ApiTokensUsed(ids), size=16 * len(ids))
+
+    async def quotas(self) -> dict[str, Quota]:
+        """Of the tenants that have limits of their own."""
+        await self._coordinator.read_barrier()
+        return dict(sorted(self._coordinator.replica.state.access.quotas.items()))
+
+    async def set_quota(self, tenant: str, quota: Quota, keep: tuple[str, ...]) -> Quota | None:
+        """An empty one takes the tenant's own limits away, but for the fields of `keep`. Returns what holds then; None
+        below feature level 14, where that is `quota`, and nodes of earlier releases expect no answer."""
+        if needs_cost_level(quota, keep):
+            self._coordinator.check_level(COST_LEVEL)
+        if self._coordinator.cluster_level() < COST_LEVEL:
+            await self._coordinator.propose(c.SetQuota(tenant, quota))
+            return None
+        await self._coordinator.propose(c.SetQuota(tenant, quota, keep))
+        return self._coordinator.replica.state.access.quotas.get(tenant, NO_QUOTA)
+
+
+def may_see(caller: Caller | None, token: ApiToken) -> bool:
+    """Return whether the caller may list and manage the token."""
+    if caller is None or token.tenant == caller.tenant:
+        return True
+    return caller.everywhere and permits(caller, Permission.ACCESS)  # not by a role in one tenant
+
+
+def needs_cost_level(quota: Quota, keep: tuple[str, ...]) -> bool:
+    """Would a member of an earlier release get this change wrong?"""
+    return any(getattr(quota, name) is not None for name in QUOTA_SCHEDULING_FIELDS) or not set(
+        keep
+    ).isdisjoint(QUOTA_ADMISSION_FIELDS)

@@ -1,0 +1,58 @@
+"""Requests to the leader that confirm a suspended API token or temporary grant."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from node.authorization.permissions import ROLES
+from node.caller import current_caller
+from node.cluster.rpc.queries import Mutation
+from node.errors import Forbidden, NotFound
+from node.features.access.tokens import state as commands
+from node.features.access.tokens.leader import may_see
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class ConfirmApiTokenRequest(Mutation[None], frozen=True, tag=481):
+    """Confirms a token. A token that is not suspended stays as it is. Raises NotFound and Forbidden."""
+
+    asked_by = "voters"  # Only voters may create tokens, and confirming one has the same effect.
+    id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        token = leader.state.access.tokens.get(self.id)
+        if token is None or not may_see(current_caller(), token):
+            raise NotFound(f"there is no API token {self.id!r}; `thaiyyal-node access list` shows the IDs")
+        _require_permanent_admin(leader, of_cluster=False)
+        if token.suspended:
+            await leader.propose(commands.ConfirmApiToken(self.id))
+
+
+class ConfirmGrantRequest(Mutation[None], frozen=True, tag=482):
+    """Confirms a grant. A grant that is not suspended stays as it is. Raises NotFound and Forbidden."""
+
+    asked_by = "any node"
+    tenant: str
+    id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        grant = leader.state.rights.grants.get((self.tenant, self.id))
+        if grant is None:
+            raise NotFound(f"there is no grant {self.id!r}; `thaiyyal-node access grants` shows the IDs")
+        _require_permanent_admin(leader, of_cluster=grant.everywhere)
+        if grant.suspended:
+            await leader.propose(commands.ConfirmGrant(self.tenant, self.id))
+
+
+def _require_permanent_admin(leader: Coordinator, *, of_cluster: bool) -> None:
+    """Prevent callers from reviving more access, or longer access, than they have themselves."""
+    caller = current_caller()
+    if caller is None:
+        return
+    if leader.authorizer.highest_grantable_role(caller) != (ROLES[-1], math.inf):
+        raise Forbidden("only a permanent admin can confirm a suspended token or grant")
+    if of_cluster and not caller.everywhere:
+        raise Forbidden("an admin of all tenants gave this grant, so only such an admin can confirm it")

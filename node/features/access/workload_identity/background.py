@@ -1,0 +1,157 @@
+"""On every node: the door's way to the leader that signs, and to what is published."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from contextlib import suppress
+from typing import Any, Final, Self
+
+import msgspec
+
+from node.authorization.audiences import CERTIFICATE_AUDIENCE
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.rpc.leader_client import LeaderClient
+from node.errors import Conflict, NotLeader, OutcomeUnknown, Overloaded, ThaiyyalError, Unavailable
+from node.features.access.workload_identity.key_manager import WorkloadKeyManager
+from node.features.access.workload_identity.queries import (
+    PUBLISHED,
+    SIGN,
+    PublishedWorkloadKeys,
+    WorkloadCredential,
+    WorkloadCredentialRequest,
+)
+from node.features.access.workload_identity.signer import WorkloadCredentialSigner, names_per_s_max
+from node.features.access.workload_identity.state import LEVEL, get_issuer_state
+from node.worker.broker.access_broker import AccessSession
+
+SIGN_TIMEOUT_S: Final = 30.0
+"""A step waits so long for a leader that signs: some elections."""
+_FIRST_FETCH_TIMEOUT_S: Final = 10.0  # for the documents, where none are known
+_REFRESH_TIMEOUT_S: Final = 2.0
+_REFRESH_INTERVAL_S: Final = 0.05
+"""Anybody may ask for the documents; the leader is asked no more often than this."""
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode_signed: Final = msgspec.msgpack.Decoder(WorkloadCredential).decode
+_decode_published: Final = msgspec.msgpack.Decoder(PublishedWorkloadKeys).decode
+
+
+class WorkloadIdentityService(BackgroundService):
+    """Of one node."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(node)
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._leader_client = LeaderClient(node.calls, node.watch)
+        self._loop = asyncio.get_running_loop()
+        self._request_times: dict[AccessSession, deque[float]] = {}
+        self._refresh_requested = asyncio.Event()
+        self._next_result: asyncio.Future[PublishedWorkloadKeys | ThaiyyalError] = self._loop.create_future()
+        self._last: PublishedWorkloadKeys | None = None
+        self._key_manager: WorkloadKeyManager | None = None
+        self._signer: WorkloadCredentialSigner | None = None
+        if node.coordinator is not None and not node.site.is_witness:
+            self._key_manager = WorkloadKeyManager(node, node.coordinator)
+            self._signer = WorkloadCredentialSigner(node, node.coordinator, self._key_manager)
+        node.access_broker.register_provider("token", self._token)
+        node.access_broker.register_provider("certificate", self._certificate)
+
+    async def run(self) -> None:
+        """See Part."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._refresh_loop(), name="names.published")
+            if self._key_manager is not None:
+                group.create_task(self._key_manager.run(), name="names.keys")
+
+    def figures(self) -> dict[str, Any]:
+        """See Part."""
+        if self._signer is None:
+            return {}
+        return {"signed_total": self._signer.signed_total, "refused_total": self._signer.refused_total}
+
+    # ---- for steps ----------------------------------------------------------------------------------------------
+
+    async def _token(self, visit: AccessSession, step: str, audience: str) -> str:
+        return (await self._sign(visit, WorkloadCredentialRequest(visit.key, step, audience))).text
+
+    async def _certificate(self, visit: AccessSession, step: str, request: str) -> tuple[str, str]:
+        signed = await self._sign(
+            visit, WorkloadCredentialRequest(visit.key, step, CERTIFICATE_AUDIENCE, request)
+        )
+        return signed.text, signed.authorities
+
+    async def _sign(self, visit: AccessSession, request: WorkloadCredentialRequest) -> WorkloadCredential:
+        self._check_rate_limit(visit)
+        return _decode_signed(await self._call_leader(SIGN, _encode(request), SIGN_TIMEOUT_S))
+
+    def _check_rate_limit(self, visit: AccessSession) -> None:
+        now = self._loop.time()
+        times = self._request_times.get(visit)
+        if times is None:
+            times = self._request_times[visit] = deque(maxlen=names_per_s_max)
+            visit.at_end(lambda: self._request_times.__delitem__(visit))
+        if len(times) == names_per_s_max and now - times[0] < 1.0:
+            raise Overloaded(
+                f"the attempt asks for more than {names_per_s_max} tokens and certificates a second (limit: "
+                f"names_per_s_max={names_per_s_max}); keep one, and use it until it ends",
+                limit="names_per_s_max",
+            )
+        times.append(now)
+
+    async def _call_leader(self, method: str, payload: bytes, timeout_s: float) -> bytes:
+        if 1 < self._node.level() < LEVEL:  # a leader has said so, and may not know the question
+            raise Conflict(
+                f"names for steps need feature level {LEVEL} of the cluster: upgrade all its members first "
+                "(`thaiyyal-node members` shows their versions)"
+            )
+        try:
+            return await self._leader_client.call(method, payload, patience_s=timeout_s, repeatable=True)
+        except (NotLeader, OutcomeUnknown) as error:
+            raise Unavailable(error.message) from None
+
+    # ---- for whoever verifies -----------------------------------------------------------------------------------
+
+    async def published(self) -> PublishedWorkloadKeys:
+        """As the leader has it after this call began, so with the key of every token that was signed before. Without
+        a leader what was known last. Raises Unavailable, Conflict."""
+        self._refresh_requested.set()
+        found = await asyncio.shield(self._next_result)
+        if isinstance(found, ThaiyyalError):
+            raise found.with_traceback(None)
+        return found
+
+    async def _refresh_loop(self) -> None:
+        while True:
+            await self._refresh_requested.wait()
+            self._refresh_requested.clear()
+            result, self._next_result = self._next_result, self._loop.create_future()
+            try:
+                result.set_result(await self._newest())
+            except ThaiyyalError as error:
+                result.set_result(error)
+            await asyncio.sleep(_REFRESH_INTERVAL_S)
+
+    async def _newest(self) -> PublishedWorkloadKeys:
+        if self._known() is None:
+            self._last = _decode_published(await self._call_leader(PUBLISHED, b"", _FIRST_FETCH_TIMEOUT_S))
+            return self._last
+        with suppress(Unavailable):
+            self._last = _decode_published(await self._call_leader(PUBLISHED, b"", _REFRESH_TIMEOUT_S))
+        known = self._known()
+        if known is None:
+            raise Unavailable("the keys of steps' names were withdrawn, and no leader has made new ones yet")
+        return known
+
+    def _known(self) -> PublishedWorkloadKeys | None:
+        """The newer of what the leader said last and what the replica here has, if a key of it signs."""
+        known, node = self._last, self._node
+        if node.coordinator is not None:
+            issuer_state = get_issuer_state(node.coordinator.state)
+            if known is None or issuer_state.revision > known.names.revision:
+                known = PublishedWorkloadKeys(issuer_state, node.names.notice_s, node.names.key_life_s)
+        return known if known is not None and known.names.now is not None else None

@@ -1,0 +1,316 @@
+"""What a voter does about the keys: it has those that sign now and next, and while it leads takes the steps of
+rotation.py.
+
+A new key is on the disks of a majority before the log names it, so whoever leads next has it or can ask for it. Keys
+travel between voters over their mutual TLS, and nowhere else. A witness gets none: it counts for that majority only
+when too few of the others answer, as when a region is lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.beat import until_beat
+from node.cluster.background import NodeContext
+from node.coordinator.coordinator import Coordinator
+from node.errors import Forbidden, NotFound, NotLeader, RequestInvalid, ThaiyyalError, Unavailable
+from node.features.access.workload_identity.keyring import WorkloadKeyring
+from node.features.access.workload_identity.private_keys import WorkloadPrivateKeys
+from node.features.access.workload_identity.queries import FETCH_KEYS, STORE_KEYS, ReportWorkloadIssuer
+from node.features.access.workload_identity.rotation import needs_new_key, next_step, with_key
+from node.features.access.workload_identity.state import (
+    LEVEL,
+    SetWorkloadIssuerState,
+    WorkloadIssuerState,
+    get_issuer_state,
+)
+
+log = logging.getLogger(__name__)
+
+RECONCILE_INTERVAL_S: Final = 1.0
+_MIN_INTERVAL_S: Final = 0.02  # two looks, however many wait
+_CALL_S: Final = 3.0
+_WAIT_S: Final = 5.0
+"""For a key that can sign; then the asker is told to come again."""
+_LOST_AFTER_S: Final = 10.0
+"""For a voter that is away to bring a key which no other has."""
+_UNREFERENCED_GRACE_S: Final = 60.0
+"""A key that the log has never named is kept so long: its entry may be under way."""
+keys_max: Final = 32
+"""On the disk of one voter."""
+
+
+class WorkloadKeyManager:
+    """Of one node with a replica. It does nothing until somebody has needed a name."""
+
+    def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
+        self._node = node
+        self._coordinator = coordinator
+        self._keyring = WorkloadKeyring(node.data_dir)
+        self._clock = asyncio.get_running_loop().time
+        self._started_at = self._clock()
+        self._wake = asyncio.Event()
+        self._reconciled = asyncio.Event()
+        self._is_needed = False
+        self._is_issuer_reported = False
+        self._problem = ""
+        self._new: WorkloadPrivateKeys | None = None  # made here, and not published yet
+        self._new_for = 0  # at which revision
+        self._retained_until: dict[str, float] = {}  # should the log not name them
+        self._missed_since: dict[str, float] = {}
+        node.calls.serve(STORE_KEYS, self._on_store)
+        node.calls.serve(FETCH_KEYS, self._on_fetch)
+
+    @property
+    def _issuer_state(self) -> WorkloadIssuerState:
+        return get_issuer_state(self._coordinator.state)
+
+    # ---- for the leader -----------------------------------------------------------------------------------------
+
+    async def published(self) -> WorkloadIssuerState:
+        """With a key that signs, and a next one if that was asked for. Raises NotLeader, Unavailable, Conflict."""
+        self._coordinator.check_level(LEVEL)
+        deadline = self._clock() + _WAIT_S
+        while self._issuer_state.now is None or not self._is_issuer_reported:
+            await self._wait_for_reconcile(deadline)
+        if self._issuer_state.is_new_wanted:
+            await self._wait_for_reconcile(deadline)
+        return self._issuer_state
+
+    async def signer(self) -> tuple[WorkloadIssuerState, WorkloadPrivateKeys]:
+        """The keys that sign at this moment. Raises NotLeader, Unavailable, Conflict."""
+        self._coordinator.check_level(LEVEL)
+        deadline = self._clock() + _WAIT_S
+        while True:
+            key = self._issuer_state.now
+            keys = None if key is None else await self._keyring.get(key.id)
+            if keys is not None and self._issuer_state.now == key and self._is_issuer_reported:
+                return self._issuer_state, keys
+            await self._wait_for_reconcile(deadline)
+
+    async def _wait_for_reconcile(self, deadline: float) -> None:
+        if not self._coordinator.is_leading:
+            raise NotLeader(f"{self._node.node_id} does not lead; nothing was signed")
+        self._is_needed = True
+        if not self._problem:  # else the next look comes by itself, and no sooner for many who wait
+            self._wake.set()
+        try:
+            async with asyncio.timeout_at(deadline):
+                await self._reconciled.wait()
+        except TimeoutError:
+            reason = self._problem or "they are being made"
+            raise Unavailable(f"the leader has no keys for the names of steps: {reason}") from None
+
+    # ---- again and again ----------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        loop, reconciled_at = asyncio.get_running_loop(), float("-inf")
+        while True:
+            await until_beat(RECONCILE_INTERVAL_S, unless=self._wake)
+            if loop.time() - reconciled_at < _MIN_INTERVAL_S:
+                await asyncio.sleep(_MIN_INTERVAL_S)
+            self._wake.clear()
+            reconciled, self._reconciled = self._reconciled, asyncio.Event()
+            try:
+                await self._reconcile()
+            except ThaiyyalError as error:
+                if error.message != self._problem:
+                    log.warning(
+                        "the keys of steps' names are not as they should be; it will be tried again",
+                        extra={"event": "names.keys_wait", "reason": error.message},
+                    )
+                self._problem = error.message
+            reconciled.set()
+            reconciled_at = loop.time()
+
+    async def _reconcile(self) -> None:
+        if self._coordinator.cluster_level() < LEVEL or self._node.watch.leader_id is None:
+            return
+        if not self._is_issuer_reported:
+            await self._report_issuer()
+        required = self._required_key_ids()
+        lost = [
+            id
+            for id in required
+            if await self._keyring.get(id) is None and await self._is_lost_after_fetch(id)
+        ]
+        if self._coordinator.is_leading:
+            await self._advance_rotation(lost)
+        self._missed_since = {id: at for id, at in self._missed_since.items() if id in required}
+        self._problem = "the voters that have them are away" if self._missed_since else ""
+        await self._delete_unused()
+
+    def _voters(self) -> list[str]:
+        """The leader first. One that was removed may have its vote for a moment longer."""
+        voters = self._node.full_voters() - self._coordinator.state.membership.removed.keys()
+        return sorted(voters, key=lambda voter: (voter != self._node.watch.leader_id, voter))
+
+    def _required_key_ids(self) -> list[str]:
+        key_ids = self._issuer_state.private_key_ids()
+        return key_ids if key_ids and self._node.node_id in self._node.voters() else []
+
+    async def _report_issuer(self) -> None:
+        """Once for each start, so that a change of leader changes no issuer."""
+        node, configured = self._node, self._node.names.issuer
+        if configured or self._issuer_state.issuer_node == node.node_id:
+            request = ReportWorkloadIssuer(configured or node.api_url(), "" if configured else node.node_id)
+            await node.call_leader(request)
+        self._is_issuer_reported = True
+
+    async def _is_lost_after_fetch(self, id: str) -> bool:
+        """Get it from another voter, if one has it. Raises Unavailable when it cannot be kept."""
+        is_certain = True
+        for voter in self._voters():
+            if voter == self._node.node_id:
+                continue
+            try:
+                keys = await _parse_keys(
+                    await self._node.calls.call(voter, FETCH_KEYS, id.encode(), timeout_s=_CALL_S)
+                )
+            except ThaiyyalError as error:
+                is_certain = is_certain and isinstance(error, NotFound)
+                continue
+            if keys.id == id:
+                self._missed_since.pop(id, None)
+                await self._keyring.put(keys)
+                return False
+        return is_certain or self._clock() - self._missed_since.setdefault(id, self._clock()) > _LOST_AFTER_S
+
+    async def _delete_unused(self) -> None:
+        """A key that signs nothing any more, or is here without a vote, is removed."""
+        now, required, ids = self._clock(), self._required_key_ids(), self._keyring.ids
+        self._retained_until = {
+            id: now if id in required else self._retained_until.get(id, now + _UNREFERENCED_GRACE_S)
+            for id in ids
+        }
+        expired = [id for id, until in self._retained_until.items() if until < now]
+        if expired:
+            await self._coordinator.read_barrier()  # a replica that is behind would remove what is to come
+            for id in expired:
+                if id not in self._required_key_ids():
+                    await self._keyring.drop(id)
+
+    # ---- while this node leads ----------------------------------------------------------------------------------
+
+    async def _advance_rotation(self, lost: list[str]) -> None:
+        leader, settings = self._coordinator, self._node.names
+        if not self._issuer_state.revision and not self._is_needed:
+            return
+        up_s = self._clock() - self._started_at
+        step = next_step(self._issuer_state, leader.cluster_clock.now(), settings, uptime_s=up_s, lost=lost)
+        if step is not None:
+            if lost:
+                log.error(
+                    "no voter has a key of steps' names; its successor signs without notice",
+                    extra={"event": "names.key_lost", "keys": lost},
+                )
+            await self._propose(step)
+        if needs_new_key(self._issuer_state, leader.cluster_clock.now(), settings, is_needed=self._is_needed):
+            await self._publish_new()
+        self._is_needed = False
+
+    async def _publish_new(self) -> None:
+        node, leader, issuer_state = self._node, self._coordinator, self._issuer_state
+        if self._new is None or self._new_for != issuer_state.revision:  # a voter may have been revoked since
+            self._new, self._new_for = (
+                await asyncio.to_thread(WorkloadPrivateKeys.generate),
+                issuer_state.revision,
+            )
+        keys = self._new
+        await self._store(keys)
+        await self._distribute(keys)
+        issuer_state = replace(issuer_state, domain=issuer_state.domain or node.cluster_id)
+        if not issuer_state.issuer:
+            configured = node.names.issuer
+            issuer_state = replace(
+                issuer_state,
+                issuer=configured or node.api_url(),
+                issuer_node="" if configured else node.node_id,
+            )
+        key = keys.public(issuer_state.domain, node.names.life_s, leader.consensus_wall_time())
+        await self._propose(with_key(issuer_state, key, leader.cluster_clock.now()))
+        self._new = None
+
+    async def _distribute(self, keys: WorkloadPrivateKeys) -> None:
+        """Returns when a majority has them; the others ask when the log names them. Raises Unavailable."""
+        others = [voter for voter in self._voters() if voter != self._node.node_id]
+        witnesses = len(self._node.witnesses())
+        lacking = (len(others) + witnesses + 1) // 2
+        calls = [asyncio.create_task(self._send_keys(voter, keys), name="names.keep") for voter in others]
+        reason = ""
+        try:
+            for call in asyncio.as_completed(calls):
+                failure = await call
+                reason = failure or reason
+                lacking -= not failure
+                if not lacking:
+                    return
+        finally:
+            for call in calls:
+                call.cancel()
+        if lacking > witnesses:
+            raise Unavailable(f"fewer than a majority of the voters keep a new key: {reason}")
+
+    async def _send_keys(self, voter: str, keys: WorkloadPrivateKeys) -> str:
+        """Why it does not have them; "" when it does."""
+        try:
+            await self._node.calls.call(voter, STORE_KEYS, keys.pem(), timeout_s=_CALL_S)
+        except ThaiyyalError as error:
+            return f"{voter}: {error.message}"
+        return ""
+
+    async def _propose(self, issuer_state: WorkloadIssuerState) -> None:
+        await self._coordinator.propose(
+            SetWorkloadIssuerState(issuer_state), size=1200 * len(issuer_state.published())
+        )
+        log.info(
+            "the keys of steps' names have changed",
+            extra={
+                "event": "names.keys_changed",
+                "signs": issuer_state.now and issuer_state.now.id,
+                "published": [key.id for key in issuer_state.published()],
+            },
+        )
+
+    # ---- for other voters ---------------------------------------------------------------------------------------
+
+    async def _store(self, keys: WorkloadPrivateKeys) -> None:
+        if keys.id not in self._keyring.ids:
+            if len(self._keyring.ids) >= keys_max:
+                raise Unavailable(f"{self._node.node_id} has too many keys (limit: keys_max={keys_max})")
+            await self._keyring.put(keys)
+        self._retained_until[keys.id] = self._clock() + _UNREFERENCED_GRACE_S
+
+    async def _on_store(self, caller: str, payload: bytes) -> bytes:
+        if caller != self._node.watch.leader_id:
+            raise Unavailable(f"{self._node.node_id} does not know {caller} as its leader")
+        await self._store(await _parse_keys(payload))
+        return b""
+
+    async def _on_fetch(self, caller: str, payload: bytes) -> bytes:
+        """`payload`: the id of a key."""
+        await self._coordinator.read_barrier()
+        if caller not in self._voters():
+            raise Forbidden(
+                f"{caller} has no vote, or is a witness, so it is not given the keys of steps' names"
+            )
+        keys = await self._keyring.get(payload.decode(errors="replace"))
+        if keys is None:
+            raise NotFound("these keys are not here")
+        log.info(
+            "a voter is given keys of steps' names",
+            extra={"event": "names.key_given", "to": caller, "key": keys.id},
+        )
+        return keys.pem()
+
+
+async def _parse_keys(pem: bytes) -> WorkloadPrivateKeys:
+    try:
+        return await asyncio.to_thread(WorkloadPrivateKeys.from_pem, pem)
+    except ValueError as error:
+        raise RequestInvalid(f"the keys cannot be read: {error}") from None

@@ -1,1 +1,0 @@
-"""Reviews of access: who may do what, and somebody's word for each, to keep it or to take it away."""

@@ -1,0 +1,77 @@
+"""What all routes of analytics share: the period that is asked for, and the tables."""
+
+from __future__ import annotations
+
+import math
+import time
+from datetime import UTC
+from typing import Final
+
+from node.api.openapi.schema import TEXT, TIME, object_of, query
+from node.api.responses.problems import invalid_query
+from node.api.server import Call, QueryParameters
+from node.features.analytics.background import AnalyticsService
+from node.features.analytics.query_router import AnalyticsQueryRouter
+from node.features.analytics.schema import DAY_S, LOG_PREFIX
+from node.language.datetimes import parse_iso_datetime
+from node.language.durations import DurationInvalid, parse_duration_or_days
+
+TAG: Final = "analytics"
+DEFAULT_PERIOD_S: Final = 7.0 * DAY_S
+PERIOD_PARAMETERS: Final = (
+    query(
+        "last", TEXT, "Executions that ended within so long before `until`: `90m`, `7d`. Without a period 7d."
+    ),
+    query("since", TEXT, "Or from this time on: `2026-11-01`, `2026-11-01T08:00+01:00`; UTC unless it says."),
+    query("until", TEXT, "And before this one; now without."),
+)
+GAP: Final = object_of({"since": TIME, "until": TIME, "why": TEXT, "text": TEXT})
+
+
+def tables_of(call: Call) -> AnalyticsQueryRouter:
+    """Of the node that is called."""
+    return call.node.service(AnalyticsService).tables
+
+
+def parse_period(
+    values: QueryParameters, *, workflow: str = "", last_s: float = DEFAULT_PERIOD_S
+) -> tuple[float, float]:
+    """(since, until) of PERIOD; the end is inf where none is given. An imported log is taken whole. Raises ApiError."""
+    if "last" in values and "since" in values:
+        raise invalid_query("last", "and `since` both say where the period begins; give one of them")
+    until = parse_time_parameter("until", values["until"]) if "until" in values else math.inf
+    if "since" in values:
+        since = parse_time_parameter("since", values["since"])
+    elif "last" in values or not workflow.startswith(LOG_PREFIX):
+        since = min(until, time.time()) - (
+            parse_duration_parameter("last", values["last"]) if "last" in values else last_s
+        )
+    else:
+        since = -math.inf
+    if since >= until:
+        raise invalid_query("since", "is not before `until`")
+    return since, until
+
+
+def parse_time_parameter(name: str, text: str) -> float:
+    """Raises ApiError."""
+    try:
+        parsed = parse_iso_datetime(
+            text.strip().replace(" ", "+") if "T" in text else text
+        )  # a + that was not escaped
+        return (parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)).timestamp()
+    except (ValueError, OverflowError):
+        raise invalid_query(
+            name, f"must be a day or a time, as 2026-11-01T08:00Z, got {text[:50]!r}"
+        ) from None
+
+
+def parse_duration_parameter(name: str, text: str) -> float:
+    """Raises ApiError."""
+    try:
+        seconds = parse_duration_or_days(text.strip()) / 1e9
+    except DurationInvalid as error:
+        raise invalid_query(name, f"is no duration: {error}") from None
+    if seconds <= 0 or text.strip().isdigit():
+        raise invalid_query(name, f"must be a duration with its unit, as 90m or 7d, got {text[:50]!r}")
+    return seconds

@@ -1,0 +1,142 @@
+"""What readers do for exports, imports and copies."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import TYPE_CHECKING, Final, Literal
+
+from msgspec import Struct
+
+from node.analytics_query import AnalyticsQuery, WithheldValue
+from node.errors import Forbidden, NotFound, TooLarge, Unavailable
+from node.features.analytics.exchange import limits
+from node.features.analytics.exchange.state import ConvertedLog
+from node.features.analytics.schema import DAY_S, EXECUTIONS, LOG_PREFIX, TABLES
+from node.features.analytics.store.parts import WORK_FOLDER, PartName, TablePart, is_file_intact
+from node.features.analytics.withheld import withheld_in
+
+if TYPE_CHECKING:
+    from node.features.analytics.process.tables import AnalyticsViews
+
+UPLOAD_FILE: Final = "upload"
+"""The file that a client has sent, in a folder of work."""
+_OUTPUT_FILE: Final = "out"
+
+Format = Literal["parquet", "csv", "xes", "ocel"]
+
+
+class ExportSummary(Struct, frozen=True):
+    """`counts`: of rows, or of what else the format has."""
+
+    counts: dict[str, int]
+    bytes: int
+
+
+class ExportExecutions(AnalyticsQuery[ExportSummary], frozen=True, tag="Export"):
+    """Leaves a file. `workflow` None: all. Raises TooLarge."""
+
+    s_max = limits.export_s_max
+    format: Format
+    workflow: str | None
+    since: float
+    until: float
+    table: Literal["executions", "steps", "waits"] = "executions"
+    tags: tuple[str, ...] = ()
+    starts: bool = False
+
+    def period(self) -> tuple[float, float]:
+        return self.since, self.until
+
+    def answer(self, tables: AnalyticsViews) -> ExportSummary:
+        from node.features.analytics.exchange import ocel_writer, table_export, xes_writer
+
+        selection, out = (
+            table_export.ExportSelection(tables, self.workflow, self.since, self.until),
+            tables.work / _OUTPUT_FILE,
+        )
+        if self.format == "xes":
+            counts = xes_writer.write_xes(
+                selection, self.workflow or "all workflows", out, starts=self.starts
+            )
+        elif self.format == "ocel":
+            counts = ocel_writer.write_ocel(selection, self.tags, out)
+        else:
+            [table] = [table for table in TABLES if table.name == self.table]
+            write = table_export.write_csv if self.format == "csv" else table_export.write_parquet
+            counts = {"rows": write(selection, table, out)}
+        return ExportSummary(counts, out.stat().st_size)
+
+    def withheld(self, tables: AnalyticsViews, answer: ExportSummary) -> tuple[WithheldValue, ...]:
+        from node.features.analytics.exchange.table_export import ExportSelection
+
+        table = self.table if self.format in ("parquet", "csv") else None
+        has_facts = self.format == "xes" or table == "executions"
+        rows = ExportSelection(tables, self.workflow, self.since, self.until).subquery(EXECUTIONS)
+        return withheld_in(tables, facts=None if has_facts else (), input_hashes=table == "steps", rows=rows)
+
+
+class ReadXes(AnalyticsQuery[ConvertedLog], frozen=True):
+    """Leaves the files of a part. `folder` has the UPLOAD; its name is the log's id. Raises RequestInvalid,
+    TooLarge."""
+
+    s_max = limits.import_s_max
+    needs_tables = False
+    folder: PartName
+    tenant: str
+    name: str
+
+    def answer(self, tables: AnalyticsViews) -> ConvertedLog:
+        from node.features.analytics.exchange.xes_import import convert_xes
+
+        file, workflow = WORK_FOLDER / self.folder / UPLOAD_FILE, LOG_PREFIX + self.name
+        return convert_xes(tables, file, tenant=self.tenant, workflow=workflow, id=self.folder)
+
+
+class ListParts(AnalyticsQuery[list[TablePart]], frozen=True):
+    """The valid ones. Raises Forbidden and TooLarge."""
+
+    def answer(self, tables: AnalyticsViews) -> list[TablePart]:
+        _check_unrestricted(tables)
+        if len(tables.parts) > limits.parts_listed_max:
+            text = f"the tables have more than {limits.parts_listed_max} parts (limit: parts_listed_max)"
+            raise TooLarge(f"{text}; copy each tenant into a directory of its own")
+        return list(tables.parts)
+
+
+class GetPartFile(AnalyticsQuery[int], frozen=True, tag="GiveFile"):
+    """Leaves one file of a valid part, and gives its size. Raises Forbidden and NotFound."""
+
+    part: str
+    table: str
+    day: int
+
+    def period(self) -> tuple[float, float]:
+        return self.day * DAY_S, (self.day + 1) * DAY_S
+
+    def answer(self, tables: AnalyticsViews) -> int:
+        import duckdb
+
+        _check_unrestricted(tables)
+        parts = [part for part in tables.parts if part.name == self.part]
+        files = [file for part in parts for file in part.files if file.table == self.table]
+        if not files:
+            raise NotFound(
+                "this voter has no such file; it may have been merged with others: list them again"
+            )
+        path = parts[0].path(self.table)
+        if not is_file_intact(path, files[0]):  # for this cause the reader has it set aside, and made again
+            raise Unavailable("the file is damaged") from duckdb.IOException(path.name)
+        try:
+            os.link(path, tables.work / _OUTPUT_FILE)
+        except OSError:
+            shutil.copyfile(path, tables.work / _OUTPUT_FILE)
+        return files[0].bytes
+
+
+def _check_unrestricted(tables: AnalyticsViews) -> None:
+    if not tables.is_whole:
+        raise Forbidden(
+            "a file has rows of all workflows, and rules hide some of them from you; ask with a login that may read "
+            "all, or take what you may read by `thaiyyal-node analytics export`"
+        )

@@ -1,0 +1,230 @@
+"""Each voter has the imported logs that the replicated rows name, and no others.
+
+It compares when the rows change, and when its files do: so a new voter gets them, and one whose file was damaged. A
+part comes from the node that has read the upload, while that offers it, or from any voter. Without logs it does
+nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import shutil
+import sqlite3
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from node.beat import until_beat
+from node.coordinator.coordinator import Coordinator
+from node.errors import NotFound, ThaiyyalError, Unavailable
+from node.features.analytics.exchange.state import IMPORTED_LOGS, ImportedLog
+from node.features.analytics.ingestion_manager import IngestionManager
+from node.features.analytics.part_replicator import (
+    FILE_METHOD,
+    PartFileRequest,
+    PartReplicator,
+    read_file_chunks,
+)
+from node.features.analytics.query_executor import fetch_leader_position
+from node.features.analytics.query_router import AnalyticsQueryRouter
+from node.features.analytics.store import jobs
+from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER, TablePart
+
+log = logging.getLogger(__name__)
+
+OFFERED_FILE_METHOD: Final = "analytics.offered"
+SYNC_METHOD: Final = "analytics.follow_logs"
+SYNC_S_MAX: Final = 240.0
+_STRAGGLER_WAIT_S: Final = 10.0
+"""When a majority has followed, the rest is waited for so long."""
+_APPLIED_TIMEOUT_S: Final = 10.0
+_APPLIED_POLL_S: Final = 0.01
+_RETRY_S: Final = 2.0
+_RETRY_S_MAX: Final = 600.0
+
+
+class ImportedLogReplicator:
+    """Made by `Analytics`, on every node. Owner of the parts that this node offers."""
+
+    def __init__(self, tables: AnalyticsQueryRouter) -> None:
+        self._tables = tables
+        self._offered: dict[str, tuple[TablePart, Path]] = {}
+        self._reconciler: _LogReconciler | None = None
+        node = tables.node
+        node.calls.serve_stream(OFFERED_FILE_METHOD, self._on_offered)
+        if node.coordinator is None or tables.ingestion is None or tables.replicator is None:
+            shutil.rmtree(
+                tables.folder / WORK_FOLDER, ignore_errors=True
+            )  # of uploads that a crash has cut off
+        else:
+            self._reconciler = _LogReconciler(tables, node.coordinator, tables.ingestion, tables.replicator)
+            node.calls.serve(SYNC_METHOD, self._reconciler.on_sync)
+
+    async def run(self) -> None:
+        """Until cancelled; or it has nothing to do on this node."""
+        if self._reconciler is not None:
+            await self._reconciler.run()
+
+    @contextlib.contextmanager
+    def offering(self, part: TablePart, folder: Path) -> Iterator[None]:
+        """Voters may fetch its files, which lie in the folder."""
+        self._offered[part.name] = part, folder
+        try:
+            yield
+        finally:
+            del self._offered[part.name]
+
+    async def sync_voters(self, id: str) -> dict[str, str]:
+        """Each voter takes this log or drops it, as the rows say. By voter: why it has not; "" where it has."""
+        voters = await self._tables.voters()
+        reasons = dict.fromkeys(voters, "it has not answered in time")
+
+        async def sync_voter(voter: str) -> None:
+            try:
+                await self._tables.node.calls.call(voter, SYNC_METHOD, id.encode(), timeout_s=SYNC_S_MAX)
+            except ThaiyyalError as error:
+                reasons[voter] = error.message
+                return
+            reasons[voter] = ""
+            if is_majority(reasons) and timeout.when() is None:
+                timeout.reschedule(asyncio.get_running_loop().time() + _STRAGGLER_WAIT_S)
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(None) as timeout, asyncio.TaskGroup() as tasks:
+                for voter in voters:
+                    tasks.create_task(sync_voter(voter), name="analytics.follow")
+        return reasons
+
+    async def _on_offered(self, caller: str, payload: bytes) -> AsyncIterator[bytes]:
+        request = msgspec.msgpack.decode(payload, type=PartFileRequest)
+        if request.part not in self._offered:
+            raise NotFound(f"node {self._tables.node.node_id} offers no part {request.part}")
+        part, folder = self._offered[request.part]
+        async with contextlib.aclosing(read_file_chunks(folder / part.file_name(request.table))) as chunks:
+            async for chunk in chunks:
+                yield chunk
+
+
+def is_majority(reasons: dict[str, str]) -> bool:
+    """Of what `have_followed` gives."""
+    return 2 * sum(not reason for reason in reasons.values()) > len(reasons)
+
+
+class _LogReconciler:
+    """On a node that has a history. One round at a time."""
+
+    def __init__(
+        self,
+        tables: AnalyticsQueryRouter,
+        coordinator: Coordinator,
+        ingestion: IngestionManager,
+        replicator: PartReplicator,
+    ) -> None:
+        self._node = tables.node
+        self._coordinator = coordinator
+        self._ingestion = ingestion
+        self._replicator = replicator
+        self._wakeup = asyncio.Event()
+        self._waiters: list[asyncio.Future[dict[str, str]]] = []
+        self._may_have_logs = (tables.folder / CATALOG_FILE).exists()
+
+    def _rows(self) -> dict[str, ImportedLog]:
+        return {row.id: row for row in IMPORTED_LOGS.of(self._coordinator.state).values()}
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        compared: tuple[set[str], int] = set(), -1  # the ids, and the size of all files, at the last round
+        due_at, pause_s = math.inf, _RETRY_S
+        while True:
+            await until_beat(unless=self._wakeup)
+            self._wakeup.clear()
+            waiters, self._waiters = self._waiters, []
+            if not (waiters or self._may_have_logs or IMPORTED_LOGS.of(self._coordinator.state)):
+                continue
+            present = set(self._rows()), self._ingestion.bytes
+            has_changed = present != compared if due_at == math.inf else present[0] != compared[0]
+            if not (waiters or has_changed or loop.time() >= due_at):
+                continue
+            compared = present
+            try:
+                reasons = await self._reconcile(is_requested=bool(waiters))
+            except (ThaiyyalError, sqlite3.Error) as error:
+                reasons = {"": str(error)}
+                log.debug(
+                    "imported logs were not compared", extra={"event": "analytics.logs", "error": str(error)}
+                )
+            due_at = loop.time() + pause_s if reasons else math.inf
+            pause_s = min(2 * pause_s, _RETRY_S_MAX) if reasons else _RETRY_S
+            for waiter in [waiter for waiter in waiters if not waiter.done()]:
+                waiter.set_result(reasons)
+
+    async def on_sync(self, caller: str, payload: bytes) -> bytes:
+        """Raises Unavailable when, after a round of its own, that log is not as the rows say."""
+        waiter: asyncio.Future[dict[str, str]] = asyncio.get_running_loop().create_future()
+        self._waiters.append(waiter)
+        self._wakeup.set()
+        reasons = await waiter
+        if reason := reasons.get("") or reasons.get(payload.decode(errors="replace")):
+            raise Unavailable(reason)
+        return b""
+
+    async def _reconcile(self, *, is_requested: bool) -> dict[str, str]:
+        """By id: why it is still missing."""
+        local_ids = await self._ingestion.read(
+            lambda catalog: {part.log for part in catalog.parts_where("log <> ''")}
+        )
+        self._may_have_logs = bool(local_ids or self._rows())
+        if not is_requested and local_ids == self._rows().keys():
+            return {}
+        await self._catch_up()
+        rows, reasons = self._rows(), {}
+        if local_ids - rows.keys():  # first: the rows of one that is replaced are not to be there twice
+            await self._ingestion.run_job(jobs.RetainLogs(tuple(rows)))
+        for row in sorted((row for row in rows.values() if row.id not in local_ids), key=lambda row: -row.at):
+            self._may_have_logs = True
+            if reason := await self._fetch(row):
+                reasons[row.id] = reason
+                about = {
+                    "event": "analytics.log_missing",
+                    "tenant": row.converted.part.tenant,
+                    "error": reason,
+                }
+                log.warning("an imported log is missing here; it will be tried again", extra=about)
+        return reasons
+
+    async def _catch_up(self) -> None:
+        """After a start the rows here may be older than the files: a log would be dropped that is still wanted."""
+        position = await fetch_leader_position(self._node)
+        if position is None:
+            raise Unavailable("no leader says which logs there are")
+        try:
+            async with asyncio.timeout(_APPLIED_TIMEOUT_S):
+                while self._coordinator.replica.applied_index < position.applied_index:  # noqa: ASYNC110 - milliseconds
+                    await asyncio.sleep(_APPLIED_POLL_S)
+        except TimeoutError:
+            raise Unavailable("it is behind the leader") from None
+
+    async def _fetch(self, row: ImportedLog) -> str:
+        """Why it has not come; "": it has."""
+        node = self._node
+        sources = [
+            (row.node, OFFERED_FILE_METHOD),
+            *((voter, FILE_METHOD) for voter in sorted(node.full_voters() - {node.node_id})),
+        ]
+        sources.sort(key=lambda source: source[0] != node.node_id and not node.calls.reaches(source[0]))
+        reason = "no node has its files; import it again, or delete it"
+        for source, method in sources:
+            try:
+                await self._replicator.copy(source, row.converted.part, method)
+            except NotFound:
+                continue
+            except ThaiyyalError as error:
+                reason = error.message
+            else:
+                return ""
+        return reason

@@ -1,0 +1,289 @@
+"""A node keeps its tables up to date: it tells its keeper what to do, and tells the history what has been taken over.
+
+A node on which nothing ends has no keeper, but for a moment every few hours.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import shutil
+import sqlite3
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, Final, TypeVar, get_args
+
+import msgspec
+
+from node.analytics_query import DataGap
+from node.beat import until_beat
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.store.sqlite import StoreDamaged
+from node.errors import ThaiyyalError, Unavailable
+from node.failure import deserialize_error
+from node.features.analytics import limits
+from node.features.analytics.process.messages import INGESTER, IngesterRequest
+from node.features.analytics.process.supervisor import IDLE_S, AnalyticsProcess, work_folder
+from node.features.analytics.store import jobs
+from node.features.analytics.store.catalog import PartCatalog
+from node.features.analytics.store.jobs import IngesterContext, IngesterJob, IngesterResult
+from node.features.analytics.store.parts import CATALOG_FILE, WORK_FOLDER
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+INGEST_EVERY_S: Final = 10.0
+"""So long what has ended waits for others, unless somebody asks; or a quarter of `history_keep_s`."""
+START_AFTER_S: Final = 60.0
+"""The same while there is no keeper, which takes a second to start; or until START_AT executions wait."""
+START_AT_EXECUTIONS: Final = 5000
+MAINTENANCE_EVERY_S: Final = 6 * 3600.0
+"""And after each time that something was taken over."""
+JOB_S_MAX: Final = 300.0
+"""A keeper that takes longer is stuck, and is killed."""
+_INGESTER_BYTES_MAX: Final = 2 * limits.query_memory_bytes_max
+_RETRY_S: Final = 3.0
+_RETRY_S_MAX: Final = 300.0
+
+
+class IngestionManager:
+    """Owner of the keeper of a node that has a history. One chore at a time."""
+
+    def __init__(self, folder: Path, cluster_id: str, coordinator: Coordinator) -> None:
+        """Before the first flush. Raises sqlite3.Error."""
+        self.folder = folder
+        self._cluster_id = cluster_id
+        self._coordinator = coordinator
+        self._stores = coordinator.stores
+        self.ingester = AnalyticsProcess(INGESTER, folder, memory_bytes_max=_INGESTER_BYTES_MAX)
+        self._job_lock = asyncio.Lock()
+        self._wakeup = asyncio.Event()
+        self._is_requested = False
+        self._ingest_attempted = asyncio.Event()  # replaced after each try
+        self._reader_start_times: list[float] = []  # when those began that are under way
+        self.bytes = 0
+        self.ingested_total = 0
+        self.problem = ""
+        """Why the last chore has failed."""
+        self.copy_request = 0
+        known, needs_repair = self._inspect_catalog()
+        self.is_open = (known == cluster_id and not needs_repair) or not (folder / CATALOG_FILE).exists()
+        """False: the catalog is not to be read before the keeper has made it again."""
+        self._maintenance_at = time.monotonic() + (
+            MAINTENANCE_EVERY_S if self.is_open and not known else START_AFTER_S
+        )
+        self._history = self._stores.track_analytics_backlog(is_new=known != cluster_id).absolute()
+        self._history_until = coordinator.state.now
+        shutil.rmtree(folder / WORK_FOLDER, ignore_errors=True)
+
+    def _inspect_catalog(self) -> tuple[str, bool]:
+        """Return the catalog's cluster ID, and whether it has removed facts that may have to be restored."""
+        try:
+            with PartCatalog.read(self.folder) as catalog:
+                self.bytes = catalog.size()
+                return catalog.cluster_id(), bool(catalog.unchecked_removals())
+        except sqlite3.Error:
+            return "", False
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        loop = asyncio.get_running_loop()
+        waits_since, pause_s = math.inf, _RETRY_S
+        while True:
+            await until_beat(unless=self._wakeup)
+            self._wakeup.clear()
+            is_requested, self._is_requested = self._is_requested, False
+            if self._stores.analytics_backlog or not self.is_open:
+                waits_since = min(waits_since, loop.time())
+            if not (is_requested or self._is_due(loop.time() - waits_since)):
+                await self._stop_if_idle(loop.time())
+                continue
+            try:
+                await self._drain_backlog()
+                waits_since, pause_s = math.inf, _RETRY_S
+            except (ThaiyyalError, sqlite3.Error) as error:
+                about = {"event": "analytics.failed", "error": str(error)}
+                log.warning("the tables of analytics cannot be kept up; it will be tried again", extra=about)
+                self._notify_waiters()
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, _RETRY_S_MAX)
+
+    def _is_due(self, waited_s: float) -> bool:
+        settings, backlog = self._coordinator.settings, self._stores.analytics_backlog
+        is_worth_it = (
+            self.ingester.pid is not None or backlog.executions >= START_AT_EXECUTIONS or backlog.older_below
+        )
+        wait_s = min(INGEST_EVERY_S if is_worth_it else START_AFTER_S, settings.history_keep_s / 4)
+        is_crowded = backlog.executions > settings.history_keep_max // 4
+        return waited_s >= wait_s or is_crowded or time.monotonic() >= self._maintenance_at
+
+    async def _stop_if_idle(self, now: float) -> None:
+        if (
+            self.ingester.pid is not None
+            and self.ingester.used_at < now - IDLE_S
+            and not self._job_lock.locked()
+        ):
+            async with self._job_lock:
+                await self.ingester.stop()
+
+    async def _drain_backlog(self) -> None:
+        """Until little is left: under load something always is."""
+        has_more = True
+        while has_more:
+            try:
+                await self.ingest_batch()
+            except ThaiyyalError:
+                await self.run_job(jobs.MaintainParts())  # on a full disk it may make room
+                raise
+            self._notify_waiters()
+            backlog = self._stores.analytics_backlog
+            has_more = (
+                await self.run_job(jobs.MaintainParts())
+                or backlog.older_below > 0
+                or backlog.executions > 10_000
+            )
+
+    def _notify_waiters(self) -> None:
+        self._ingest_attempted.set()
+        self._ingest_attempted = asyncio.Event()
+
+    async def ingest_batch(self) -> None:
+        """One piece. Raises ThaiyyalError and sqlite3.Error."""
+        async with self._job_lock:  # its notes are released before the next piece is looked for
+            backlog = self._stores.analytics_backlog
+            if backlog or not self.is_open:
+                done = await self._run_job(jobs.IngestBatch(backlog.older_below, backlog.lost))
+                await self._stores.release_ingested(done.value)
+                self.ingested_total += done.value.executions
+                await self._rescan_if_requested(done)
+
+    async def run_job(self, job: IngesterJob[T]) -> T:
+        """Raises ThaiyyalError, and sqlite3.Error."""
+        async with self._job_lock:
+            done = await self._run_job(job)
+            await self._rescan_if_requested(done)
+        return done.value
+
+    async def _rescan_if_requested(self, done: IngesterResult[Any]) -> None:
+        if done.wants_history:
+            await self._stores.reingest_all()
+            await self._run_job(jobs.RecordRecovery(has_looked=True))
+            self._request_ingest()
+
+    async def _run_job(self, job: IngesterJob[T]) -> IngesterResult[T]:
+        settings = self._coordinator.settings
+        context = IngesterContext(
+            self._cluster_id,
+            str(self._history),
+            self._coordinator.cluster_clock.now(),
+            settings.analytics_keep_s,
+            settings.analytics_bytes_max,
+            min(self._reader_start_times, default=time.time()),
+            self._history_until,
+        )
+        try:
+            async with work_folder(self.folder) as work:
+                result = await self.ingester.run_job(IngesterRequest(job, context, str(work)), JOB_S_MAX)  # type: ignore[arg-type]
+            if result.failure is not None:
+                await self.ingester.stop()  # its database may be of no use any more
+                raise deserialize_error(result.failure)
+        except ThaiyyalError as error:
+            if not isinstance(error, StoreDamaged) or not isinstance(job, jobs.AdoptPart):
+                self.problem = error.message
+            raise
+        [kind] = get_args(type(job).__orig_bases__[0])  # type: ignore[attr-defined]
+        done: IngesterResult[T] = msgspec.msgpack.decode(result.value, type=IngesterResult[kind])  # type: ignore[valid-type]
+        self.problem, self.is_open, self.bytes, self.copy_request = "", True, done.bytes, done.copy_request
+        self._maintenance_at = time.monotonic() + (
+            INGEST_EVERY_S if done.has_retired else MAINTENANCE_EVERY_S
+        )
+        for message in done.log_messages:
+            level = logging.WARNING if message.is_warning else logging.INFO
+            log.log(level, "%s", message.text, extra={"event": message.event, **message.fields})
+        return done
+
+    def _request_ingest(self) -> None:
+        self._is_requested = True
+        self._wakeup.set()
+
+    async def catch_up(self) -> None:
+        """Until what is in history.db now was taken over, as far as one piece goes; or until that has failed."""
+        before = self.ingested_total + self._stores.analytics_backlog.executions
+        for _ in range(2):  # one that is under way may have begun too early
+            backlog = self._stores.analytics_backlog
+            if (
+                self.is_open
+                and not backlog.older_below
+                and (not backlog.executions or self.ingested_total >= before)
+            ):
+                return
+            self._request_ingest()
+            await self._ingest_attempted.wait()
+
+    @contextlib.contextmanager
+    def reading(self) -> Iterator[None]:
+        """No file that the catalog names meanwhile is deleted."""
+        started_at = time.time()
+        self._reader_start_times.append(started_at)
+        try:
+            yield
+        finally:
+            self._reader_start_times.remove(started_at)
+
+    async def read(self, read_catalog: Callable[[PartCatalog], T]) -> T:
+        """In a thread. Raises Unavailable."""
+
+        def read() -> T:
+            with PartCatalog.read(self.folder) as catalog:
+                return read_catalog(catalog)
+
+        try:
+            if self.is_open:
+                return await asyncio.to_thread(read)
+        except sqlite3.Error as error:
+            await self.request_catalog_check(error)
+        raise Unavailable("the catalog of analytics is being made again; ask again in a moment")
+
+    async def request_catalog_check(self, error: Exception) -> None:
+        """The next keeper looks at it before anything else."""
+        if not isinstance(error, sqlite3.OperationalError) and self.is_open:
+            self.is_open = False
+            async with self._job_lock:
+                await self.ingester.stop()
+            self._request_ingest()
+
+    def complete_until(self, applied_until: float) -> float:
+        """`applied_until`: everything that has ended by then was applied here."""
+        first = next((each for each in self._stores.all_ended_in_memory() if not each.rewritten_at), None)
+        unwritten = math.inf if first is None else first.execution.finished_at
+        waiting = min(unwritten, self._stores.analytics_backlog.since)
+        return min(applied_until, waiting - 0.001)
+
+    def gaps(self) -> list[DataGap]:
+        """Beside those of the catalog."""
+        backlog, gap = self._stores.analytics_backlog, self._stores.gap
+        gaps = [DataGap(0.0, backlog.older_until, "taking_over")] if backlog.older_below else []
+        gaps += [DataGap(*backlog.lost, "not_taken")] if backlog.lost else []
+        return gaps + (
+            [DataGap(gap.since, self._coordinator.state.now, "copying")] if gap is not None else []
+        )
+
+    async def scrub(self) -> None:
+        """Afterwards no file has a fact of what was sealed since. Raises ThaiyyalError."""
+        if not await self.read(lambda catalog: catalog.has_facts()):
+            return
+        try:
+            before = self.ingested_total + self._stores.analytics_backlog.executions
+            while self._stores.analytics_backlog.executions and self.ingested_total < before:
+                await self.ingest_batch()
+            await self.run_job(jobs.PurgeRetiredFiles())
+        except sqlite3.Error as error:
+            raise Unavailable(f"history.db could not be written: {error}; look at the disk") from error
+
+    async def close(self) -> None:
+        """Ends the keeper."""
+        await self.ingester.stop()

@@ -1,0 +1,222 @@
+"""A process of analytics: it says that it is ready, and does one job at a time, until the node closes the socket.
+
+    python -m node.features.analytics.process.serving keeper|reader NODE_PID SOCKET FOLDER
+
+The node watches its time and its memory, and kills it; nothing that it leaves half done counts.
+"""
+
+from __future__ import annotations
+
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
+import errno
+import os
+import socket
+import sqlite3
+import sys
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from typing import IO, Final
+
+import duckdb
+import msgspec
+
+from node.errors import StorageFull, ThaiyyalError, TooLarge, Unavailable
+from node.failure import serialize_error
+from node.features.analytics import limits
+from node.features.analytics.analytics_queries import Select, decode_analytics_query
+from node.features.analytics.process.engine import Connection, connect
+from node.features.analytics.process.messages import (
+    INGESTER,
+    IngesterRequest,
+    JobResponse,
+    ReaderRequest,
+    ReaderResult,
+)
+from node.features.analytics.process.tables import AnalyticsViews
+from node.features.analytics.store.catalog import PartCatalog
+from node.features.analytics.store.parts import TablePart, is_file_intact
+from node.framing import HEAD_BYTES, encode_frame
+from thaiyyal.host.limits import confine, keep_memory_private
+
+_NICE: Final = 10
+_ADDRESS_SPACE_BYTES_MAX: Final = 8 * limits.query_memory_bytes_max
+"""For what is asked for at once, between two looks of the node. DuckDB reserves a gigabyte that it never touches."""
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class _DamagedParts(Exception):
+    """Of these parts."""
+
+
+class AnalyticsReader:
+    """Each inquiry gets a database of its own, which is made while nobody waits."""
+
+    def __init__(self) -> None:
+        self._next: Connection | None = None
+
+    def prepare(self) -> None:
+        """For the next one."""
+        self._next = self._next or connect()
+        decode_analytics_query(_encode(Select("")))  # imports all kinds
+
+    def run_job(self, request: ReaderRequest) -> ReaderResult:
+        """Raises what the inquiry does."""
+        query = decode_analytics_query(request.query)
+        parts: list[TablePart] = []
+        gaps, visible = [], request.workflows
+        if query.needs_tables:
+            since, until = query.period()
+            with PartCatalog.read(Path()) as catalog:
+                parts, gaps = catalog.parts(request.tenant, since=since, until=until), catalog.gaps()
+                if visible is not None and set(visible).issuperset(catalog.workflows(request.tenant)):
+                    visible = None
+        connection, self._next = self._next or connect(), None
+        try:
+            _check_parts(parts, _has_expected_size)
+            is_ours = not isinstance(query, Select)
+            tables = AnalyticsViews(
+                connection, Path(request.work), parts, now=request.now, workflows=visible, is_ours=is_ours
+            )
+            value = query.answer(tables)
+            withheld = query.withheld(tables, value)
+        except (duckdb.Error, ThaiyyalError) as error:
+            if _may_indicate_damage(error if isinstance(error, duckdb.Error) else error.__cause__):
+                _check_parts(
+                    parts,
+                    lambda part: all(is_file_intact(part.path(each.table), each) for each in part.files),
+                )
+            raise
+        finally:
+            connection.close()
+        return ReaderResult(msgspec.Raw(_encode(value)), gaps, withheld)
+
+
+def _has_expected_size(part: TablePart) -> bool:
+    try:
+        return all(part.path(file.table).stat().st_size == file.bytes for file in part.files)
+    except OSError:
+        return False
+
+
+def _may_indicate_damage(error: BaseException | None) -> bool:
+    """Not what people get wrong every day: looking at all files takes its time."""
+    query_errors = (
+        duckdb.ParserException,
+        duckdb.BinderException,
+        duckdb.CatalogException,
+        duckdb.ConversionException,
+        duckdb.OutOfMemoryException,
+    )
+    return isinstance(error, duckdb.Error) and not isinstance(error, query_errors)
+
+
+def _check_parts(parts: list[TablePart], is_intact: Callable[[TablePart], bool]) -> None:
+    if names := [part.name for part in parts if not is_intact(part)]:
+        raise _DamagedParts(*names)
+
+
+def run_to_response(work: Callable[[], object]) -> JobResponse:
+    """Whatever happens."""
+    try:
+        return JobResponse(msgspec.Raw(_encode(work())))
+    except _DamagedParts as damaged:
+        failure: ThaiyyalError = Unavailable(
+            "a file of the tables is damaged, and is being made again; ask again in a moment"
+        )
+        return JobResponse(failure=serialize_error(0, failure), damaged=damaged.args)
+    except ThaiyyalError as error:
+        return JobResponse(failure=serialize_error(0, error))
+    except (duckdb.OutOfMemoryException, MemoryError) as error:
+        return JobResponse(failure=serialize_error(0, _limit_error(error)))
+    except (OSError, sqlite3.Error, duckdb.IOException) as error:
+        if type(error) is sqlite3.DatabaseError:
+            failure = Unavailable(
+                f"a database that analytics reads is damaged ({error}); ask again in a moment"
+            )
+            return JobResponse(failure=serialize_error(0, failure), is_catalog_damaged=True)
+        is_full = getattr(error, "errno", 0) in (errno.ENOSPC, errno.EDQUOT) or any(
+            words in str(error) for words in ("No space left", "disk is full", "quota exceeded")
+        )
+        if is_full:
+            return JobResponse(
+                failure=serialize_error(0, StorageFull("the disk has no room for analytics; free some space"))
+            )
+        return JobResponse(
+            failure=serialize_error(0, Unavailable(f"the files of analytics cannot be used: {error}"))
+        )
+    except Exception as error:
+        failure = ThaiyyalError("analytics has failed by a fault of ours; see the node's log")
+        where = (
+            "".join(traceback.format_tb(error.__traceback__)) + type(error).__name__
+        )  # its text may have values
+        return JobResponse(failure=serialize_error(0, failure), fault=where)
+
+
+def _limit_error(error: Exception) -> TooLarge:
+    if "max_temp_directory_size" in str(error):
+        return TooLarge(
+            limits.describe_exceeded_limit(limits.query_disk_bytes_max, "on disk", "query_disk_bytes_max")
+        )
+    return TooLarge(
+        limits.describe_exceeded_limit(limits.query_memory_bytes_max, "of memory", "query_memory_bytes_max")
+    )
+
+
+def _receive(messages: IO[bytes]) -> bytes:
+    return messages.read(int.from_bytes(messages.read(HEAD_BYTES), "big"))
+
+
+def _serve_ingester(node_socket: socket.socket, messages: IO[bytes]) -> None:
+    from node.features.analytics.store.ingester import AnalyticsIngester
+
+    ingester = AnalyticsIngester()
+    gc.freeze()
+    gc.set_threshold(200_000, 20, 50)
+    os.nice(_NICE)
+    node_socket.sendall(encode_frame(JobResponse()))
+    while message := _receive(messages):
+        request = msgspec.msgpack.decode(message, type=IngesterRequest)
+        node_socket.sendall(
+            encode_frame(
+                run_to_response(lambda: ingester.run_job(request.job, request.bounds, Path(request.work)))
+            )
+        )  # noqa: B023
+    ingester.close()
+
+
+def _serve_reader(node_socket: socket.socket, messages: IO[bytes]) -> None:
+    reader = AnalyticsReader()
+    reader.prepare()
+    os.nice(_NICE // 2)  # somebody waits for it
+    node_socket.sendall(encode_frame(JobResponse()))
+    while message := _receive(messages):
+        request = msgspec.msgpack.decode(message, type=ReaderRequest)
+        node_socket.sendall(encode_frame(run_to_response(lambda: reader.run_job(request))))  # noqa: B023
+        reader.prepare()
+
+
+def main() -> None:
+    """See above."""
+    kind, parent, descriptor, folder = sys.argv[1:]
+    confine(parent_pid=int(parent), address_space_bytes_max=_ADDRESS_SPACE_BYTES_MAX, open_files_max=1024)
+    keep_memory_private()
+    os.setpgid(0, 0)  # a terminal's Ctrl-C is for the node; a session of its own would undo its low priority
+    os.umask(0o077)
+    os.chdir(folder)
+    node_socket = socket.socket(fileno=int(descriptor))
+    node_socket.setblocking(True)
+    try:
+        (_serve_ingester if kind == INGESTER else _serve_reader)(node_socket, node_socket.makefile("rb"))
+    except ConnectionError:
+        os._exit(0)  # the node has gone
+
+
+if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
+    main()

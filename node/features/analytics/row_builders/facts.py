@@ -1,0 +1,229 @@
+"""The business figures that a workflow names, evaluated from the record of an execution.
+
+Every voter must find the same, whenever it looks: there is no clock, no key and no payload here. What a fact reads is
+known before it is evaluated, input by input and step by step. If any of that is sealed or stored apart, it is not
+evaluated at all: `??` and `? :` would tell of it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from enum import Enum
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from node.coordinator.state.state import Execution
+from node.language import codec
+from node.language.classification.declarations import EVERY_INPUT
+from node.language.messages import ControlPlan
+from node.language.v2.expressions.operators import scalar_text
+from node.language.v2.expressions.scope import ExpressionScope
+from node.language.v2.facts import FactDefinition, fact_bytes_max, facts_in
+from node.language.values import Bytes, Value
+from node.values.classified_format import CLASSIFIED_VALUE_MARKER
+from node.values.encrypted_format import (
+    ENCRYPTED_MARKER,
+    ENCRYPTED_TEXT_MARKER_BYTES,
+    is_opaque,
+    replace_encrypted,
+)
+from node.values.references import (
+    REFERENCE_MARKER,
+    VALUE_INLINE_MAX,
+    fields_of,
+    find_references,
+    text_of_element,
+)
+
+fact_work_max: Final = 50_000
+"""`Scope.work_left` of one fact: a value that is kept in the record has 32,000 elements at most."""
+_ELLIPSIS: Final = "…"
+_DECODED_WHOLE_BYTES_MAX: Final = 1024  # up to here that is faster than finding the fields
+_ENCRYPTION_OVERHEAD_BYTES_MAX: Final = 1024  # by which sealing makes a value bigger
+_UNREADABLE: Final = (ValueError, TypeError, ArithmeticError, RecursionError, codec.CodecError)
+
+
+class EvaluatedFacts(NamedTuple):
+    """`sealed`: names of those that would have told of a sealed value, and are left out."""
+
+    texts: dict[str, str]
+    figures: dict[str, float]
+    encrypted: tuple[str, ...] = ()
+
+
+def fact_reader(payload: bytes, plan: ControlPlan) -> Callable[[Execution], EvaluatedFacts] | None:
+    """For the executions of one definition; None: it names no facts. Neither raises."""
+    if plan.level < 2:
+        return None
+    try:
+        facts = facts_in(_decode_payload(payload).facts)
+    except (msgspec.MsgspecError, *_UNREADABLE):
+        return None
+    return _FactReader(facts, plan) if facts else None
+
+
+class _Payload(Struct):
+    facts: Any = None
+
+
+_decode_payload: Final = msgspec.json.Decoder(_Payload).decode
+
+
+class _NoValue(Enum):
+    """In the place of a value."""
+
+    ABSENT = 1
+    UNREADABLE = 2
+    ENCRYPTED = 3
+
+
+class _FactReader:
+    def __init__(self, facts: list[FactDefinition], plan: ControlPlan) -> None:
+        self._facts = facts
+        roots = {plan.step_ids[at]: at for each in plan.segments if not each.scope for at in each.steps}
+        self._steps = {id: roots.get(id) for fact in facts for id in fact.expression.nodes}
+        self._terminals = plan.terminals if any(fact.reads_output for fact in facts) else None
+        named = [fact.inputs for fact in facts if fact.inputs is not None]
+        self._inputs = frozenset[str]().union(*named) if len(named) == len(facts) else None
+        self._classified = {fact.name for fact in facts if _reads_classified_input(fact, plan)}
+
+    def __call__(self, x: Execution) -> EvaluatedFacts:
+        inputs = self._inputs_of(x)
+        nodes = {
+            id: _decode_value(x, None if at is None else x.outputs.get(at)) for id, at in self._steps.items()
+        }
+        output = _NoValue.ABSENT
+        if self._terminals is not None and x.status == "completed":
+            output = _decode_value(
+                x, next((x.outputs[at] for at in self._terminals if at in x.outputs), None)
+            )
+        if _is_tenant_encrypted(x):
+            return EvaluatedFacts({}, {}, tuple([fact.name for fact in self._facts]))
+        texts: dict[str, str] = {}
+        figures: dict[str, float] = {}
+        encrypted: list[str] = []
+        names = {"inputs": inputs} if output is _NoValue.ABSENT else {"inputs": inputs, "output": output}
+        scope = ExpressionScope(
+            names, current={}, nodes={id: each for id, each in nodes.items() if each is not _NoValue.ABSENT}
+        )
+        for fact in self._facts:
+            missing = _missing_values(fact, inputs, nodes, output)
+            if _NoValue.ENCRYPTED in missing or fact.name in self._classified:
+                encrypted.append(fact.name)
+            elif _NoValue.UNREADABLE not in missing:
+                _evaluate(fact, scope, texts, figures)
+        return EvaluatedFacts(texts, figures, tuple(encrypted))
+
+    def _inputs_of(self, x: Execution) -> dict[str, Value] | _NoValue:
+        """At least those that are read."""
+        context, needed = x.context, self._inputs
+        if context is None or (needed is not None and not needed):
+            return {}
+        try:
+            is_plain = not is_opaque(context) and ENCRYPTED_TEXT_MARKER_BYTES not in context
+            if is_plain and (needed is None or len(context) <= _DECODED_WHOLE_BYTES_MAX):
+                whole = codec.decode(context)
+                return whole if type(whole) is dict else _NoValue.UNREADABLE
+            fields = fields_of(context)
+        except _UNREADABLE:
+            return _NoValue.UNREADABLE
+        if fields is None:
+            return (
+                _NoValue.ENCRYPTED if _decode_value(x, context) is _NoValue.ENCRYPTED else _NoValue.UNREADABLE
+            )
+        named = [(text_of_element(name) or "", value) for name, value in fields]
+        return {name: _decode_value(x, value) for name, value in named if needed is None or name in needed}
+
+
+def _reads_classified_input(fact: FactDefinition, plan: ControlPlan) -> bool:
+    """Also where it was not given."""
+    classified = plan.marks.inputs if plan.marks is not None else {}
+    if fact.inputs is None:
+        return bool(classified)
+    return any(name in classified or EVERY_INPUT in classified for name in fact.inputs)
+
+
+def _is_tenant_encrypted(x: Execution) -> bool:
+    """Then every value is, and so one of each kind tells."""
+    for value in (x.context, next(iter(x.outputs.values()), None)):
+        bodies = _encrypted_bodies(value) if value is not None and ENCRYPTED_MARKER in value else ()
+        if bodies and not all(body.startswith(CLASSIFIED_VALUE_MARKER, 1) for body in bodies):
+            return True
+    return False
+
+
+def _encrypted_bodies(value: bytes) -> list[bytes]:
+    """What the sealed values in it hold; a text that looks like one is none."""
+    bodies: list[bytes] = []
+
+    def collect(body: bytes) -> bytes:
+        bodies.append(body)
+        return b""
+
+    try:
+        replace_encrypted(value, collect)
+    except _UNREADABLE:
+        return []
+    return bodies
+
+
+def _decode_value(x: Execution, encoded: bytes | None) -> Value:
+    """Or a `_No`."""
+    if encoded is None:
+        return _NoValue.ABSENT
+    if ENCRYPTED_TEXT_MARKER_BYTES in encoded or (ENCRYPTED_MARKER in encoded and _encrypted_bodies(encoded)):
+        return _NoValue.ENCRYPTED
+    try:
+        if REFERENCE_MARKER in encoded and (references := find_references(encoded)):
+            # Only one that sealing has pushed out of the record can have given a fact before.
+            was_inline = any(
+                each.size <= VALUE_INLINE_MAX + _ENCRYPTION_OVERHEAD_BYTES_MAX for each in references
+            )
+            return _NoValue.ENCRYPTED if x.key_rows and was_inline else _NoValue.UNREADABLE
+        return codec.decode(encoded)
+    except _UNREADABLE:
+        return _NoValue.UNREADABLE
+
+
+def _missing_values(
+    fact: FactDefinition, inputs: dict[str, Value] | _NoValue, nodes: dict[str, Value], output: Value
+) -> list[_NoValue]:
+    read = [nodes[id] for id in fact.expression.nodes]
+    if fact.reads_output:
+        read.append(output)
+    if fact.inputs is None or fact.inputs:
+        read += _input_values(inputs, fact.inputs)
+    return [each for each in read if type(each) is _NoValue]
+
+
+def _input_values(inputs: dict[str, Value] | _NoValue, names: frozenset[str] | None) -> Iterable[Value]:
+    if isinstance(inputs, _NoValue):
+        return (inputs,)
+    return inputs.values() if names is None else map(inputs.get, names)
+
+
+def _evaluate(
+    fact: FactDefinition, scope: ExpressionScope, texts: dict[str, str], figures: dict[str, float]
+) -> None:
+    """What fails, or gives no text, number, truth value or date, has no value."""
+    scope.work_left = scope.calls_left = fact_work_max
+    try:
+        value = fact.expression.run(scope)
+        text = None if type(value) is Bytes else scalar_text(value)
+        if text is None:
+            return
+        texts[fact.name] = text if text.isascii() and len(text) <= fact_bytes_max else _truncate(text)
+        if isinstance(value, int | float) and type(value) is not bool and math.isfinite(value):
+            figures[fact.name] = float(value)
+    except _UNREADABLE:
+        return
+
+
+def _truncate(text: str) -> str:
+    data = text[: fact_bytes_max + 1].encode("utf-8", "replace")
+    if len(data) <= fact_bytes_max:
+        return data.decode()
+    return data[: fact_bytes_max - len(_ELLIPSIS.encode())].decode("utf-8", "ignore") + _ELLIPSIS

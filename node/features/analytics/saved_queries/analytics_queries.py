@@ -1,0 +1,44 @@
+"""SQL is checked before it is kept."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from node.analytics_query import AnalyticsQuery
+from node.errors import RequestInvalid
+
+if TYPE_CHECKING:
+    from node.features.analytics.process.tables import AnalyticsViews
+
+_ERROR_CHARS_MAX: Final = 2000
+
+
+class CheckQueries(AnalyticsQuery[list[str]], frozen=True):
+    """What is wrong with each; "": nothing. They are bound to tables without rows, and not run."""
+
+    needs_tables = False
+    s_max = 10.0
+    queries: list[str]
+
+    def answer(self, tables: AnalyticsViews) -> list[str]:
+        return [_validation_error(tables, sql) for sql in self.queries]
+
+
+def _validation_error(tables: AnalyticsViews, sql: str) -> str:
+    import duckdb
+
+    from node.features.analytics.process.sql_validation import validate_select
+
+    try:
+        statement = validate_select(tables.connection, sql)
+        names = tables.connection.extract_statements(statement)[0].named_parameters
+        if any(name.isdigit() for name in names):
+            return "a parameter has a name: write $name"
+        tables.connection.sql(statement, params=dict.fromkeys(names) or None).columns  # noqa: B018 - it binds
+    except RequestInvalid as error:
+        return error.message
+    except (duckdb.OutOfMemoryException, duckdb.FatalException):
+        raise
+    except duckdb.Error as error:
+        return str(error).strip()[:_ERROR_CHARS_MAX]
+    return ""

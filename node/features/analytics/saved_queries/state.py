@@ -1,0 +1,211 @@
+"""Saved queries and dashboards. Act when full: refuse. The bounds decide inside `apply`: another number is another
+rule."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.feature_levels import ANALYTICS_LEVEL
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Table
+from node.features.analytics.saved_queries.named_rows import TenantNamedRows, TenantNameKey
+
+__all__ = [
+    "DASHBOARDS",
+    "SAVED_QUERIES",
+    "DeleteDashboard",
+    "DeleteSavedQuery",
+    "PutDashboard",
+    "PutSavedQuery",
+]
+
+saved_queries_max: Final = 200
+"""Of a tenant, as the next two."""
+dashboards_max: Final = 50
+saved_bytes_max: Final = 2 * 1024 * 1024
+"""Of its queries, and again of its dashboards."""
+_NAMES_IN_ERROR_MAX: Final = 5
+
+
+class SavedQuery(Struct, array_like=True, frozen=True, gc=False):
+    """It belongs to a tenant. Whoever runs it sees their own rows; a step those of all workflows."""
+
+    sql: str
+    about: str
+    revision: int
+    changed_at: float
+    changed_by: str
+
+    @property
+    def size(self) -> int:
+        """In bytes."""
+        return _size(self.sql, self.about)
+
+
+class DashboardPanel(Struct, array_like=True, frozen=True, gc=False):
+    """It has the name of a saved `query`, or its own `sql`."""
+
+    title: str
+    query: str
+    sql: str
+    show: str
+
+
+class SavedDashboard(Struct, array_like=True, frozen=True):
+    """It belongs to a tenant, and the queries that its panels name are there."""
+
+    title: str
+    panels: tuple[DashboardPanel, ...]
+    revision: int
+    changed_at: float
+    changed_by: str
+
+    @property
+    def size(self) -> int:
+        """In bytes."""
+        return _size(self.title) + sum(_size(each.title, each.query, each.sql) for each in self.panels)
+
+
+_COLUMNS: Final = "tenant TEXT, name TEXT, row BLOB"
+SAVED_QUERIES: Final = Table(
+    "analytics_queries", _COLUMNS, TenantNamedRows[TenantNameKey, SavedQuery], home="tenant", is_big=True
+)
+DASHBOARDS: Final = Table(
+    "analytics_dashboards",
+    _COLUMNS,
+    TenantNamedRows[TenantNameKey, SavedDashboard],
+    home="tenant",
+    is_big=True,
+)
+
+
+class PutSavedQuery(Command, frozen=True, tag=362):
+    """Keep a query. The same again changes nothing."""
+
+    feature_level = ANALYTICS_LEVEL
+    tenant: str
+    name: str
+    sql: str
+    about: str
+    by: str
+
+    def apply(self, context: ApplyContext) -> SavedQuery:
+        rows, key = SAVED_QUERIES.of(context.state), (self.tenant, self.name)
+        known = rows.get(key)
+        if known is not None and (known.sql, known.about) == (self.sql, self.about):
+            return known
+        saved = SavedQuery(self.sql, self.about, known.revision + 1 if known else 1, context.now, self.by)
+        _check_quota(rows, key, saved.size, "saved queries", ("saved_queries_max", saved_queries_max))
+        rows[key] = saved
+        return saved
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putSavedQuery", self.name)
+
+
+class DeleteSavedQuery(Command, frozen=True, tag=363):
+    """Forget one that no dashboard shows."""
+
+    feature_level = ANALYTICS_LEVEL
+    tenant: str
+    name: str
+
+    def apply(self, context: ApplyContext) -> None:
+        dashboards = DASHBOARDS.of(context.state)
+        showing = [
+            name
+            for name in dashboards.names(self.tenant)
+            if any(panel.query == self.name for panel in dashboards[self.tenant, name].panels)
+        ]
+        if showing:
+            more = (
+                f" and {len(showing) - _NAMES_IN_ERROR_MAX} more"
+                if len(showing) > _NAMES_IN_ERROR_MAX
+                else ""
+            )
+            text = f"the query {self.name!r} is shown by the dashboard {', '.join(showing[:_NAMES_IN_ERROR_MAX])}{more}"
+            raise Refusal("conflict", f"{text}; take its panels out first, or give them their own sql")
+        if SAVED_QUERIES.of(context.state).drop((self.tenant, self.name)) is None:
+            raise Refusal("not_found", query_not_found_message(self.name))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteSavedQuery", self.name)
+
+
+class PutDashboard(Command, frozen=True, tag=364):
+    """Keep a dashboard. The same again changes nothing."""
+
+    feature_level = ANALYTICS_LEVEL
+    tenant: str
+    name: str
+    title: str
+    panels: tuple[DashboardPanel, ...]
+    by: str
+
+    def apply(self, context: ApplyContext) -> SavedDashboard:
+        rows, key = DASHBOARDS.of(context.state), (self.tenant, self.name)
+        for index, panel in enumerate(self.panels):
+            if panel.query and (self.tenant, panel.query) not in SAVED_QUERIES.of(context.state):
+                raise Refusal("not_found", f"panels[{index}].query: {query_not_found_message(panel.query)}")
+        known = rows.get(key)
+        if known is not None and (known.title, known.panels) == (self.title, self.panels):
+            return known
+        saved = SavedDashboard(
+            self.title, self.panels, known.revision + 1 if known else 1, context.now, self.by
+        )
+        _check_quota(rows, key, saved.size, "dashboards", ("dashboards_max", dashboards_max))
+        rows[key] = saved
+        return saved
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("putDashboard", self.name)
+
+
+class DeleteDashboard(Command, frozen=True, tag=365):
+    """Forget one. Its queries stay."""
+
+    feature_level = ANALYTICS_LEVEL
+    tenant: str
+    name: str
+
+    def apply(self, context: ApplyContext) -> None:
+        if DASHBOARDS.of(context.state).drop((self.tenant, self.name)) is None:
+            raise Refusal("not_found", dashboard_not_found_message(self.name))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteDashboard", self.name)
+
+
+def query_not_found_message(name: str) -> str:
+    """What is said of one that is not there."""
+    return f"there is no saved query {name!r}; `GET /v1/analytics/queries` lists them"
+
+
+def dashboard_not_found_message(name: str) -> str:
+    """The same."""
+    return f"there is no dashboard {name!r}; `GET /v1/analytics/dashboards` lists them"
+
+
+def _size(*texts: str) -> int:
+    return sum(len(text.encode()) for text in texts)
+
+
+def _check_quota(
+    rows: TenantNamedRows[TenantNameKey, Any],
+    key: TenantNameKey,
+    size: int,
+    what: str,
+    count_limit: tuple[str, int],
+) -> None:
+    others = [rows[key[0], name] for name in rows.names(key[0]) if name != key[1]]
+    limit, count_max = count_limit
+    if len(others) >= count_max:
+        text = f"this tenant has {len(others)} {what} (limit: {limit}); delete some"
+        raise Refusal("overloaded", text, limit=limit)
+    if (size := size + sum(row.size for row in others)) > saved_bytes_max:
+        text = f"the {what} of this tenant would have {size} bytes (limit: saved_bytes_max); delete some"
+        raise Refusal("overloaded", text, limit="saved_bytes_max")

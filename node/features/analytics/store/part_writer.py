@@ -1,0 +1,142 @@
+"""Parts are written: of rows, or of other parts. In a process with DuckDB; each raises OSError and duckdb.Error."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from node.features.analytics.process.engine import Connection, column_list, select_from_parts, sql_literal
+from node.features.analytics.schema import EXECUTIONS, TABLES, RowBatch, TableSchema, day_of
+from node.features.analytics.store.number_set import ExecutionNumberSet
+from node.features.analytics.store.parts import PartFile, TablePart, sha256_of
+
+_PARQUET: Final = "FORMAT parquet, COMPRESSION zstd, PARQUET_VERSION v2, ROW_GROUP_SIZE 122880"
+_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
+_encode_lines: Final = msgspec.json.Encoder().encode_lines
+
+
+class StagedPart(NamedTuple):
+    """A part whose files lie in a folder of work."""
+
+    part: TablePart
+    numbers: ExecutionNumberSet
+    workflows: list[str]
+    folder: Path
+
+
+def write_rows(connection: Connection, folder: Path, rows: RowBatch, *, log: str = "") -> StagedPart:
+    """`rows`: of one tenant and day, or of one log; one execution at least."""
+    selects = {}
+    for table in TABLES:
+        if table_rows := getattr(rows, table.name):
+            lines = folder / f"{table.name}.json"
+            lines.write_bytes(_encode_lines(table_rows))
+            selects[table.name] = _read_lines(table, lines)
+    written = write_selected(connection, folder, selects, log=log)
+    for name in selects:
+        (folder / f"{name}.json").unlink()
+    assert written is not None, "there is one"
+    return written
+
+
+def _read_lines(table: TableSchema, lines: Path) -> str:
+    types = ", ".join(
+        f"'{column.name}': '{'BIGINT' if column.type == 'TIMESTAMPTZ' else column.type}'"
+        for column in table.columns
+    )
+    columns = ", ".join(
+        f'make_timestamptz("{name}") AS "{name}"' if kind == "TIMESTAMPTZ" else f'"{name}"'
+        for name, kind, _ in table.columns
+    )
+    longest = max(min(lines.stat().st_size, _LINE_BYTES_MAX), 1 << 16)  # it sets so much memory aside
+    options = f"format = 'newline_delimited', hive_partitioning = false, maximum_object_size = {longest}"
+    return f"SELECT {columns} FROM read_json({sql_literal(lines)}, columns = {{{types}}}, {options})"  # noqa: S608
+
+
+def rewrite_parts(
+    connection: Connection,
+    folder: Path,
+    parts: Sequence[TablePart],
+    *,
+    source_folder: Path | None = None,
+    without: str = "",
+    changed: Mapping[str, str] | None = None,
+) -> StagedPart | None:
+    """Parts of one tenant and day as one, in order of workflows; None: nothing is left. `without`: a condition for
+    executions that are left out. `changed`: by table, what stands in `REPLACE (…)` for its rows."""
+    executions = f"({select_from_parts(EXECUTIONS, parts, source_folder)})"
+    selects = {}
+    for table in TABLES:
+        source = f"({select_from_parts(table, parts, source_folder)})"
+        if without:
+            source += f" WHERE {table.execution} NOT IN (SELECT id FROM {executions} WHERE {without})"  # noqa: S608
+        replaced = (changed or {}).get(table.name)
+        columns = f"* REPLACE ({replaced})" if replaced else column_list(table)
+        order = "" if table is EXECUTIONS else ", seq"
+        order = f"workflow, {table.ended}, {table.execution}{order}"
+        selects[table.name] = f"SELECT {columns} FROM {source} ORDER BY {order}"  # noqa: S608
+    return write_selected(connection, folder, selects)
+
+
+def write_selected(
+    connection: Connection, folder: Path, selects: Mapping[str, str], *, log: str = ""
+) -> StagedPart | None:
+    """`selects`: by table, with all its columns. None: there is no execution."""
+    name = secrets.token_hex(8)
+    files = []
+    for table in [table for table in TABLES if table.name in selects]:
+        path = folder / f"{name}.{table.name}.parquet"
+        [(count,)] = connection.execute(
+            f"COPY ({selects[table.name]}) TO {sql_literal(path)} ({_PARQUET})"
+        ).fetchall()
+        if count:
+            files.append(
+                PartFile(table.name, count, path.stat().st_size, sha256_of(path), len(table.columns))
+            )  # type: ignore[arg-type]
+        else:
+            path.unlink()
+        if not files:
+            return None
+    numbers, workflows, tenant, since, until = summarize_executions_file(
+        connection, folder / f"{name}.executions.parquet"
+    )
+    part = TablePart(name, tenant, day_of(since), since, until, sum(numbers), tuple(files), log)
+    return StagedPart(part, ExecutionNumberSet(numbers), workflows, folder)
+
+
+def summarize_executions_file(
+    connection: Connection, executions: Path
+) -> tuple[list[int], list[str], str, float, float]:
+    """(numbers, workflows, tenant, first end, last end) of a file."""
+    [(numbers, workflows, tenant, since, until)] = connection.execute(
+        "SELECT list(number), list(DISTINCT workflow), min(tenant), epoch_us(min(ended_at)), epoch_us(max(ended_at)) "
+        "FROM read_parquet(?, hive_partitioning = false)",
+        [str(executions)],
+    ).fetchall()
+    return numbers, workflows, tenant, since / 1e6, until / 1e6
+
+
+def move_into_place(written: StagedPart) -> None:
+    """Durably. Nobody reads it before the catalog names it."""
+    part = written.part
+    destination = part.path("executions").parent
+    is_new = not destination.exists()
+    destination.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for file in part.files:
+        _sync(written.folder / part.file_name(file.table))
+        (written.folder / part.file_name(file.table)).rename(part.path(file.table))
+    for folder in [destination, *destination.parents] if is_new else [destination]:
+        _sync(folder)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

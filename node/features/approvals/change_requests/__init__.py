@@ -1,0 +1,3 @@
+"""What waits for somebody's decision: calls that others have to agree to."""
+
+STABLE_ID = "decisions"

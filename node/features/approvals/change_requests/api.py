@@ -1,0 +1,306 @@
+"""/v1/decisions: calls that wait until others have agreed."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import (
+    COUNT,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    TIME_OR_NULL,
+    UPDATE_PROBLEMS,
+    Json,
+    object_of,
+    query,
+    ref,
+)
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.api.shared.approvals import PATH_QUERY, approval_query_of
+from node.api.shared.approvals import approval_object as question_object
+from node.authorization.permissions import Permission
+from node.coordinator.state.auth.change_requests import AGREED, WAITING
+from node.coordinator.state.resources.workflows import LABELS_LEVEL
+from node.features.approvals.change_requests.background import ChangeRequestService
+from node.features.approvals.change_requests.classified_bodies import decrypt_request_body
+from node.features.approvals.change_requests.label_moves import parse_label_move
+from node.features.approvals.change_requests.legacy_approvals import approval_from_list
+from node.features.approvals.change_requests.queries import (
+    ApproveChangeRequestMutation,
+    EndChangeRequestMutation,
+    ExpediteChangeRequestMutation,
+    GetChangeRequest,
+    GetLabelMovePreview,
+    ListChangeRequests,
+    ListPendingApprovals,
+)
+from node.features.approvals.change_requests.render import (
+    approval_object,
+    decode_stored_call,
+    move_object,
+    request_object,
+)
+from node.features.approvals.change_requests.views import ChangeRequestView
+
+TAG: Final = "decisions"
+TAG_ABOUT: Final = "Calls that others have to agree to"
+
+
+class DecisionBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/decisions/{id}/agree`, `/refuse`, `/withdraw`."""
+
+    comment: Annotated[str, Meta(max_length=1000)] = ""
+
+
+class UrgentBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/decisions/{id}/urgent`."""
+
+    reason: Annotated[str, Meta(min_length=1, max_length=1000)]
+
+
+@Route(
+    "GET /v1/decisions",
+    "listDecisions",
+    Permission.LOOK,
+    {200: "Decisions"},
+    parameters=(query("all", {"enum": ["0", "1"]}, "1: those that have ended, too."),),
+    problems=(400, 503),
+    resource="Tenant",
+)
+async def list_change_requests(call: Call) -> AnyReply:
+    """What waits for the caller's agreement, and what the caller has asked for: the newest 200.
+
+    Who manages access sees all of the tenant. `approvals`: steps of executions that the caller may decide, or
+    was asked back about.
+    """
+    found = await call.call_leader(ListChangeRequests(call.query().flag("all")))
+    approvals = await call.call_leader(ListPendingApprovals())
+    document = {
+        "decisions": [request_object(view, whole=False) for view in found],
+        "approvals": [approval_object(view) for view in approvals],
+    }
+    return Reply(as_json(document))
+
+
+@Route(
+    "GET /v1/executions/{id}/questions/{step}",
+    "getQuestion",
+    Permission.LOOK,
+    {200: "Question"},
+    parameters=(PATH_QUERY,),
+    problems=(400, 404, 503),
+    resource="Tenant",
+)
+async def get_approval(call: Call) -> AnyReply:
+    """What an approval asks, who has answered what, and what was said about it; also when it is over.
+
+    For who may read the execution, who is asked, and who was asked back.
+    """
+    approval_query = await approval_query_of(call)
+    is_legacy = call.node.level() < 6 and not approval_query.path  # an earlier leader lists no paths
+    return Reply(
+        as_json(
+            question_object(
+                await (
+                    approval_from_list(call, approval_query)
+                    if is_legacy
+                    else call.call_leader(approval_query)
+                )
+            )
+        )
+    )
+
+
+@Route(
+    "GET /v1/decisions/{id}",
+    "getDecision",
+    Permission.LOOK,
+    {200: "Decision"},
+    problems=(404, 503),
+    resource="Tenant",
+)
+async def get_change_request(call: Call) -> AnyReply:
+    """One of them, with what would be done, and what is there before."""
+    view = await decrypt_request_body(
+        call.node.opening, await call.call_leader(GetChangeRequest(_request_number(call)))
+    )
+    is_open = view.sees_before or (bool(view.urgent) and view.status == WAITING)
+    requested_move = (
+        parse_label_move(decode_stored_call(view)) if is_open and call.node.level() >= LABELS_LEVEL else None
+    )
+    if (
+        requested_move is not None
+        and (move := await call.call_leader(GetLabelMovePreview(view.number, *requested_move))) is not None
+    ):
+        return _full_reply(view, move=move_object(move))
+    if view.sees_before and not view.before:
+        return _full_reply(view, before=await call.node.service(ChangeRequestService).current_state(view))
+    return _full_reply(view)
+
+
+@Route(
+    "POST /v1/decisions/{id}/agree",
+    "agree",
+    Permission.LOOK,
+    {200: "Decision"},
+    body=DecisionBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    resource="Tenant",
+)
+async def approve(call: Call) -> AnyReply:
+    """Agree; with the last agreement the call is carried out, for whoever has sent it."""
+    fields = await call.read(DecisionBody)
+    return await _execute_if_approved(
+        call, await call.call_leader(ApproveChangeRequestMutation(_request_number(call), fields.comment))
+    )
+
+
+async def _execute_if_approved(call: Call, view: ChangeRequestView) -> AnyReply:
+    """A request, after it was carried out if nobody is missing."""
+    if view.status != AGREED:
+        return _full_reply(view)
+    outcome = await call.node.service(ChangeRequestService).execute(call.caller.tenant, view.number)
+    return _full_reply(await call.call_leader(GetChangeRequest(view.number)), outcome=outcome)
+
+
+def _full_reply(view: ChangeRequestView, **more: Any) -> AnyReply:
+    return Reply(as_json(request_object(view, whole=True) | more))
+
+
+@Route(
+    "POST /v1/decisions/{id}/urgent",
+    "urgentDecision",
+    Permission.LOOK,
+    {200: "Decision"},
+    body=UrgentBody,
+    problems=UPDATE_PROBLEMS,
+    resource="Tenant",
+)
+async def urgent(call: Call) -> AnyReply:
+    """Carry out a call of one's own before others agree, where its rule permits that.
+
+    The agreement is due within a day, and all admins see that it is missing.
+    """
+    fields = await call.read(UrgentBody)
+    return await _execute_if_approved(
+        call, await call.call_leader(ExpediteChangeRequestMutation(_request_number(call), fields.reason))
+    )
+
+
+def _ending_route(name: str) -> Route:
+    request = f"POST /v1/decisions/{{id}}/{name}"
+    return Route(
+        request,
+        f"{name}Decision",
+        Permission.LOOK,
+        {200: "Decision"},
+        body=DecisionBody,
+        body_optional=True,
+        problems=UPDATE_PROBLEMS,
+        resource="Tenant",
+    )
+
+
+@_ending_route("refuse")
+async def reject(call: Call) -> AnyReply:
+    """Say no: the call is not carried out."""
+    fields = await call.read(DecisionBody)
+    return _full_reply(
+        await call.call_leader(EndChangeRequestMutation(_request_number(call), "refused", fields.comment))
+    )
+
+
+@_ending_route("withdraw")
+async def withdraw(call: Call) -> AnyReply:
+    """Take a call of one's own back."""
+    fields = await call.read(DecisionBody)
+    return _full_reply(
+        await call.call_leader(EndChangeRequestMutation(_request_number(call), "withdrawn", fields.comment))
+    )
+
+
+def _request_number(call: Call) -> int:
+    id = call.parameters["id"].removeprefix("rq-")
+    if not (id.isascii() and id.isdigit() and len(id) < 16):
+        raise ApiError(
+            "not_found", f"there is no request {call.parameters['id'][:100]!r}; they are called rq-17"
+        )
+    return int(id)
+
+
+_CHANGE_REQUEST: Final = object_of(
+    {
+        "id": TEXT,
+        "operation": {"type": "string", "description": "The operationId of the call."},
+        "thing": TEXT,
+        "by": TEXT,
+        "status": {"enum": ["waiting", "agreed", "done", "refused", "withdrawn", "expired", "void"]},
+        "asked": {"type": "array", "items": object_of({"rule": TEXT, "needed": COUNT, "who": TEXT})},
+        "waits_for": {"type": "array", "items": TEXT},
+        "agreed": {"type": "array", "items": object_of({"by": TEXT, "comment": TEXT_OR_NULL, "at": TIME})},
+        "at": TIME,
+        "until": TIME,
+        "ended_at": TIME_OR_NULL,
+        "outcome": TEXT_OR_NULL,
+        "urgent": {**TEXT_OR_NULL, "description": "Why it was carried out before all had agreed."},
+        "may_agree": {"type": "boolean"},
+        "why_not": TEXT_OR_NULL,
+        "send_again": {
+            "type": "boolean",
+            "description": "It is not carried out for whoever sent it: once it is `agreed` they send it again.",
+        },
+        "answer": {
+            "type": ["object", "null"],
+            "description": "For whoever sent it: `status` and `body` of what it has answered; `whole` is false where "
+            "only the short fields of a big body are left.",
+        },
+        "request": object_of({"method": TEXT, "path": TEXT, "headers": {"type": "object"}, "body": {}}),
+        "before": {"description": "What the body would take the place of."},
+        "move": object_of(
+            {
+                "label": TEXT,
+                "from_version": {"type": ["integer", "null"]},
+                "to_version": {"type": ["integer", "null"]},
+                "before": {
+                    "description": "The definition that the label leaves; of a new label, the live one."
+                },
+                "after": {"description": "The definition that it would point to."},
+            }
+        ),
+    },
+    optional=("request", "before", "move", "answer"),
+)
+_APPROVAL: Final = object_of(
+    {
+        "execution_id": TEXT,
+        "workflow_id": TEXT,
+        "step": TEXT,
+        "signal": {"type": "string", "description": "What decides it, by `signalExecution`."},
+        "path": {"type": "array", "items": COUNT, "description": "In loops: for which items it asks."},
+        "title": TEXT_OR_NULL,
+        "at": TIME,
+        "since": TIME,
+        "until": TIME_OR_NULL,
+        "agreed": {"type": "array", "items": TEXT},
+        "missing": {**COUNT, "description": "So many more have to agree."},
+        "may_answer": {"type": "boolean"},
+        "may_reply": {"type": "boolean", "description": "The caller has started it, and was asked back."},
+    }
+)
+SCHEMAS: Final[dict[str, Json]] = {
+    "Decision": _CHANGE_REQUEST,
+    "WaitingApproval": _APPROVAL,
+    "Decisions": object_of(
+        {
+            "decisions": {"type": "array", "items": ref("Decision")},
+            "approvals": {"type": "array", "items": ref("WaitingApproval")},
+        }
+    ),
+}

@@ -1,0 +1,350 @@
+"""Calls that need an agreement are kept, and carried out when all have agreed: at once by the node that heard the last
+one, else by the leader, which looks for those whose node went away.
+
+A call with a secret in its body or its answer is not carried out for anybody: whoever asked sends it again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
+from typing import Final, Self
+
+import msgspec
+from msgspec.structs import replace
+
+from node.api.audit.call_reports import describe_failed_reply, is_internal_error
+from node.api.auth.authentication import AuthenticatedIdentity
+from node.api.change_requests.capture import CallReplayer, CapturedCall, capture_call
+from node.api.requests.idempotency import idempotency_key_chars_max
+from node.api.requests.short_ids import resolve_execution_id
+from node.api.responses.replies import AnyReply
+from node.api.server import Call
+from node.beat import until_beat
+from node.caller import DRY_RUN, Caller, acting_as
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.rpc.queries import LeaderCaller
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.security.login_cache import LoginClaims
+from node.coordinator.run.commands import EraseChangeRequestKeys, RefreshRequestLogin
+from node.coordinator.state.auth.change_requests import AGREED
+from node.coordinator.state.auth.target_versions import EXECUTIONS
+from node.errors import AgreementNeeded, Conflict, ThaiyyalError
+from node.features.approvals.change_requests.classified_bodies import decrypt_request_body, protect_call
+from node.features.approvals.change_requests.queries import (
+    EndChangeRequestMutation,
+    GetApprovedChangeRequest,
+    GetChangeRequestStatus,
+    ListUnexecutedChangeRequests,
+    ReportLogin,
+    RequireMoreApprovalsMutation,
+    StoreCallResponseMutation,
+    SubmitChangeRequest,
+)
+from node.features.approvals.change_requests.render import decode_stored_call, encode_response, waiting_reply
+from node.features.approvals.change_requests.views import ChangeRequestView
+
+log = logging.getLogger(__name__)
+
+POLL_S: Final = 5.0
+EXECUTE_TIMEOUT_S: Final = 20.0
+"""Whoever agreed last waits for it; an execution that was started goes on."""
+REPORT_AGAIN_S: Final = 30.0
+"""After so long the leader hears of the same login again: another node may lead."""
+_KEYS_PER_COMMAND: Final = 500
+_REPORTED_LOGINS_MAX: Final = 10_000
+_RETRYABLE_STATUSES: Final = frozenset({408, 429, 503, 507})
+"""It may pass another time."""
+
+
+class _Keyed(msgspec.Struct):
+    idempotency_key: str | None = None
+    key: str | None = None
+
+
+class ChangeRequestService(BackgroundService):
+    """Implements `node.api.holding.Holding`."""
+
+    skip_on_witness = True
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(node.call_leader, node.coordinator, node.level)
+
+    def __init__(
+        self, call_leader: LeaderCaller, coordinator: Coordinator | None, level: Callable[[], int]
+    ) -> None:
+        self._call_leader = call_leader
+        self._coordinator = coordinator
+        self._level = level
+        self._api: CallReplayer | None = None
+        self._loop = asyncio.get_running_loop()
+        self._reported_logins: dict[str, tuple[AuthenticatedIdentity, float]] = {}
+
+    def open(self, api: CallReplayer) -> None:
+        """See Holding."""
+        self._api = api
+
+    # ---- calls that come ------------------------------------------------------------------------------------------
+
+    async def hold(self, call: Call, error: AgreementNeeded) -> AnyReply:
+        """See Holding."""
+        stored_call, row = await self._with_target_row(call, await capture_call(call))
+        route, key = (
+            call.route,
+            call.request.headers.get("Idempotency-Key") or _idempotency_key_in(call, stored_call.body),
+        )
+        is_sent_again = route.is_secret or route.is_node_local
+        shown = stored_call
+        if is_sent_again:
+            node = str(call.node.facts().get("node_id", ""))
+            headers = (("Node", node),) if route.is_node_local else ()
+            shown = stored_call._replace(body=await _shown_body(call, stored_call.body), headers=headers)
+        fingerprint = sha256(
+            repr(shown._replace(body=b"")).encode("utf-8", "replace") + shown.body
+        ).hexdigest()
+        body, fingerprint, encrypted_body, keys = await protect_call(call, shown, fingerprint)
+        view = await self._call_leader(
+            SubmitChangeRequest(
+                shown.operation,
+                f"{shown.method} {shown.target}",
+                shown.content_type,
+                body,
+                error.thing,
+                error.rules,
+                call.node.authenticator.has_external_identities,
+                f"{key}/{fingerprint}" if key and not is_sent_again else "",
+                (),
+                call.caller.tenant,
+                row,
+                fingerprint if is_sent_again else "",
+                encrypted_body,
+                keys,
+            )
+        )
+        if is_sent_again and view.status == AGREED:
+            return await self._execute_resent(view, stored_call, call.caller)
+        return waiting_reply(view)
+
+    async def _with_target_row(
+        self, call: Call, stored_call: CapturedCall
+    ) -> tuple[CapturedCall, tuple[str, str]]:
+        """A part of an id may mean another execution tomorrow: the whole one is kept."""
+        table, _, parameter = call.route.row.partition(" ")
+        name = call.parameters[parameter] if parameter else ""
+        if table != EXECUTIONS:
+            return stored_call, (table, name)
+        id = await resolve_execution_id(self._call_leader, name)
+        return stored_call._replace(target=stored_call.target.replace(f"/{name}/", f"/{id}/", 1)), (table, id)
+
+    async def _execute_resent(
+        self, view: ChangeRequestView, stored_call: CapturedCall, caller: Caller
+    ) -> AnyReply:
+        """Whoever asked has sent it again. If it fails, they may do so once more."""
+        assert self._api is not None, "the API listens"
+        try:
+            view = await self._load_approved(caller.tenant, view.number)
+        except Conflict as error:
+            await self._void(view.number, error.message)
+            raise
+        try:
+            reply = await self._api.repeat(stored_call, _approved_caller(caller, view))
+        except AgreementNeeded as error:
+            return waiting_reply(
+                await self._call_leader(RequireMoreApprovalsMutation(view.number, error.rules))
+            )
+        if reply.status < 400:
+            with suppress(ThaiyyalError):  # its secret must get to them whatever happens here
+                await self._call_leader(EndChangeRequestMutation(view.number, "done"))
+        return reply
+
+    # ---- calls that all have agreed to ----------------------------------------------------------------------------
+
+    async def execute(self, tenant: str, number: int) -> str:
+        """What became of it, for people. What may pass is tried again later."""
+        assert self._api is not None, "the API listens"
+        try:
+            view = await self._load_approved(tenant, number)
+        except Conflict as error:
+            with acting_as(_node_caller(tenant)):
+                return await self._void(number, error.message)
+        if view.is_sent_again:
+            return f"agreed: {view.caller.subject} sends it again"
+        caller = _approved_caller(view.caller, view)
+        with acting_as(view.caller):
+            try:
+                async with asyncio.timeout(EXECUTE_TIMEOUT_S):
+                    reply = await self._api.repeat(decode_stored_call(view), caller)
+            except TimeoutError:
+                return await self._describe_retry(number, f"it took more than {EXECUTE_TIMEOUT_S:g} s")
+            except AgreementNeeded as error:
+                return await self._require_more_approvals(view, error)
+            if reply.status < 400:
+                with suppress(Conflict):  # of most the log knows it by itself
+                    await self._call_leader(EndChangeRequestMutation(number, "done"))
+            elif reply.status in _RETRYABLE_STATUSES or is_internal_error(reply):
+                return await self._describe_retry(number, describe_failed_reply(reply))
+            with suppress(ThaiyyalError):  # it is done all the same
+                await self._call_leader(
+                    StoreCallResponseMutation(number, caller.carrier, encode_response(reply), tenant)
+                )
+            if reply.status >= 400:
+                return await self._void(number, describe_failed_reply(reply))
+        log.info(
+            "a call was carried out that others have agreed to",
+            extra={"event": "decisions.done", "number": number},
+        )
+        return f"done ({reply.status})"
+
+    async def current_state(self, view: ChangeRequestView) -> object:
+        """What stands where the call would write, whatever rules say: the leader has judged who sees that."""
+        assert self._api is not None, "the API listens"
+        return await self._api.before(decode_stored_call(view), _node_caller(view.caller.tenant))
+
+    async def _load_approved(self, tenant: str, number: int) -> ChangeRequestView:
+        with acting_as(_node_caller(tenant)):
+            view = await self._call_leader(GetApprovedChangeRequest(tenant, number))
+        if view.encrypted_body and self._api is not None:
+            with acting_as(None):  # for the call alone: nobody sees it
+                view = await decrypt_request_body(self._api.node.opening, view)
+        if view.encrypted_body:
+            raise Conflict("marked data in it is erased")
+        return view
+
+    async def _require_more_approvals(self, view: ChangeRequestView, error: AgreementNeeded) -> str:
+        if {required.rule for required in view.asked}.issuperset(error.rules):
+            return await self._void(view.number, error.message)
+        try:
+            more = await self._call_leader(RequireMoreApprovalsMutation(view.number, error.rules))
+        except Conflict as conflict:
+            return await self._void(view.number, conflict.message)
+        if more.status == AGREED:  # those who have agreed are asked by these rules, too
+            return await self.execute(view.caller.tenant, view.number)
+        return f"it waits on: {error.message}"
+
+    async def _describe_retry(self, number: int, reason: str) -> str:
+        if await self._call_leader(GetChangeRequestStatus(number)) != AGREED:
+            return f"done, and then: {reason}"
+        return f"it could not be carried out yet: {reason}"
+
+    async def _void(self, number: int, reason: str) -> str:
+        try:
+            await self._call_leader(EndChangeRequestMutation(number, "void", reason))
+        except Conflict:  # another node was at it, or whoever asked
+            return await self._call_leader(GetChangeRequestStatus(number))
+        return f"void: {reason}"
+
+    async def run(self) -> None:
+        """See Part."""
+        while True:
+            await until_beat(POLL_S)
+            if self._coordinator is None or not self._coordinator.is_leading or self._api is None:
+                continue
+            try:
+                for tenant, number in await self._call_leader(ListUnexecutedChangeRequests()):
+                    await self._retry(tenant, number)
+                await _erase_ended_keys(self._coordinator)
+            except ThaiyyalError as error:
+                _log_delay(error)
+
+    async def _retry(self, tenant: str, number: int) -> None:
+        """One that fails keeps no other from its turn."""
+        try:
+            await self.execute(tenant, number)
+        except ThaiyyalError as error:
+            _log_delay(error)
+        except Exception:
+            log.exception(
+                "a call that all have agreed to cannot be carried out",
+                extra={"event": "decisions.fault", "tenant": tenant, "number": number},
+            )
+
+    # ---- what issuers say of people -------------------------------------------------------------------------------
+
+    def is_news(self, login: AuthenticatedIdentity) -> bool:
+        """See Holding."""
+        if self._level() < RefreshRequestLogin.feature_level:
+            return False
+        reported, now = self._reported_logins.get(login.subject), self._loop.time()
+        if (
+            reported is not None
+            and reported[1] > now
+            and (reported[0] == login or reported[0].issued_at > login.issued_at)
+        ):
+            return False
+        if len(self._reported_logins) >= _REPORTED_LOGINS_MAX:
+            self._reported_logins.clear()
+        self._reported_logins[login.subject] = login, now + REPORT_AGAIN_S
+        return True
+
+    async def pass_on(self, login: AuthenticatedIdentity) -> None:
+        """See Holding."""
+        try:
+            async with asyncio.timeout(POLL_S):
+                await self._call_leader(
+                    ReportLogin(LoginClaims(login.subject, login.roles, login.groups, login.issued_at))
+                )
+        except (ThaiyyalError, TimeoutError):
+            self._reported_logins[login.subject] = (
+                login,
+                self._loop.time() + POLL_S,
+            )  # sooner, with another call of theirs
+
+
+async def _erase_ended_keys(leader: Coordinator) -> None:
+    now = leader.cluster_clock.now()
+    ended = [
+        key
+        for key, request in leader.state.requests.items()
+        if request.encrypted_body and request.is_over(now)
+    ]
+    if ended:
+        await leader.propose(EraseChangeRequestKeys(ended[:_KEYS_PER_COMMAND]))
+
+
+async def _shown_body(call: Call, body: bytes) -> bytes:
+    """Of a call that is sent again. Raises what refuses it whoever agrees."""
+    route = call.route
+    if route.redact_body is None:
+        return b"" if route.has_secret_body else body
+    caller = replace(call.caller, asks=route.permission_name, agreed=(DRY_RUN,))
+    with acting_as(caller):
+        return await route.redact_body(Call(call.request, route, call.parameters, call.server, caller), body)
+
+
+def _idempotency_key_in(call: Call, body: bytes) -> str:
+    """Where a body has the key of its repetitions."""
+    if call.route.body is None:
+        return ""
+    try:
+        found = msgspec.json.decode(body, type=_Keyed)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return ""
+    return (found.idempotency_key or found.key or "")[:idempotency_key_chars_max]
+
+
+def _approved_caller(caller: Caller, view: ChangeRequestView) -> Caller:
+    """Whoever asked, for one try to carry it out."""
+    return replace(
+        caller,
+        agreed=tuple(required.rule for required in view.asked),
+        carries=view.number,
+        carrier=secrets.token_hex(8),
+        request_id=f"rq-{view.number}",
+    )
+
+
+def _node_caller(tenant: str) -> Caller:
+    return Caller("node", tenant, "admin", "local", everywhere=True, wants_masks=True)
+
+
+def _log_delay(error: ThaiyyalError) -> None:
+    log.warning(
+        "calls that all have agreed to wait",
+        extra={"event": "decisions.wait", "error": error.message},
+    )

@@ -1,0 +1,105 @@
+"""/v1/executions/{id}/questions: what people do with a question short of answering. The answer is a signal; reading it
+is with the list of decisions."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from node.api.change_requests.body_classification import execution_field_classifier
+from node.api.openapi.schema import UPDATE_PROBLEMS, Json
+from node.api.requests.bodies import LoopPath, ShortText, encode_json_value
+from node.api.requests.idempotency import idempotency_key_of
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.problems import invalid_value
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.api.shared.approvals import APPROVAL_SCHEMA, approval_object
+from node.api.shared.queries import GetApproval
+from node.authorization.permissions import Permission
+from node.coordinator.state.executions.approval_request import CLARIFICATION_REQUESTED, DELEGATED, REPLIED
+from node.features.approvals.conversations.queries import PostApprovalMessageMutation
+from node.language.v2.steps.approval_decisions import approver_chars_max
+
+TAG: Final = "decisions"
+
+message_chars_max: Final = 2000
+"""Of what somebody says about a question."""
+
+_APPROVAL_PATH: Final = "/v1/executions/{id}/questions/{step}"
+_MessageText = Annotated[str, Meta(max_length=message_chars_max)]
+
+
+class HandOnBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions/{id}/questions/{step}/hand-on`. `to`: one name, as `approvers` has them."""
+
+    to: Annotated[str, Meta(min_length=1, max_length=approver_chars_max)]
+    text: _MessageText | None = None
+    path: LoopPath = []
+    key: ShortText | None = None
+
+
+class SaidBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions/{id}/questions/{step}/ask-back`, `/reply`."""
+
+    text: _MessageText
+    path: LoopPath = []
+    key: ShortText | None = None
+
+
+def _conversation_route(action: str, name: str, permission: Permission, body: type[Struct]) -> Route:
+    return Route(
+        f"POST {_APPROVAL_PATH}/{action}",
+        name,
+        permission,
+        {200: "Question"},
+        body=body,
+        classify_body=execution_field_classifier("text"),
+        problems=UPDATE_PROBLEMS,
+        resource=CHECKED_ON_LOOKUP,
+        row="executions id",
+    )
+
+
+@_conversation_route("hand-on", "handOnQuestion", Permission.OPERATE, HandOnBody)
+async def delegate(call: Call) -> AnyReply:
+    """Let somebody else answer a question that the caller may answer; where several decide, in the caller's place."""
+    fields = await call.read(HandOnBody)
+    to = fields.to.strip()
+    if not to or not to.isprintable():
+        raise invalid_value("to", "must be a name as `approvers` has them, such as ann or group:finance")
+    return await _post_message(call, DELEGATED, to, fields)
+
+
+@_conversation_route("ask-back", "askBack", Permission.OPERATE, SaidBody)
+async def request_details(call: Call) -> AnyReply:
+    """Put a question to whoever has started the execution; the approval stays open."""
+    return await _post_message(call, CLARIFICATION_REQUESTED, "", await call.read(SaidBody))
+
+
+@_conversation_route("reply", "replyToQuestion", Permission.START, SaidBody)
+async def reply(call: Call) -> AnyReply:
+    """Reply to what the caller, who has started the execution, was asked back."""
+    return await _post_message(call, REPLIED, "", await call.read(SaidBody))
+
+
+async def _post_message(call: Call, kind: str, to: str, fields: HandOnBody | SaidBody) -> AnyReply:
+    message = (fields.text or "").strip()
+    if not message and kind != DELEGATED:
+        raise invalid_value("text", "must not be empty")
+    id, path = await execution_id_of(call), tuple(fields.path)
+    text, key = (
+        encode_json_value(message, "text") if message else None,
+        idempotency_key_of(call, fields.key) or "",
+    )
+    await call.call_leader(
+        PostApprovalMessageMutation(id, call.parameters["step"], path, kind, to, text, key)
+    )
+    return Reply(
+        as_json(approval_object(await call.call_leader(GetApproval(id, call.parameters["step"], path))))
+    )
+
+
+SCHEMAS: Final[dict[str, Json]] = {"Question": APPROVAL_SCHEMA}

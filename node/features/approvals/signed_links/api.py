@@ -1,0 +1,277 @@
+"""/v1/links: addresses that steps make by `link("paid")`, for a payment service or a mail. Whoever has one sends this
+one signal to this one execution, and learns nothing. That of an approval with `"link": true` leads to its question
+(answering.py).
+
+A GET decides nothing: mail scanners, previews in chats and browsers open addresses by themselves. It shows a page with
+a button, which posts.
+"""
+
+from __future__ import annotations
+
+import hmac
+from typing import Final
+
+from node.api.auth.request_guard import FAILED_LOGINS_PER_S_MAX
+from node.api.connections import error_reply
+from node.api.openapi.schema import TEXT, Json, object_of, query
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.senders.deliveries import read_delivery
+from node.api.senders.parsing import TooManyFormFields, header_map
+from node.api.server import Call
+from node.api.shared.queries import SendSignal, SendSignalToStep
+from node.authorization.permissions import Permission
+from node.caller import LINK, Caller, acting_as, set_caller
+from node.coordinator.leader.operations.approvals import ApprovalRequestView
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, ThaiyyalError
+from node.features.approvals.signed_links import approval_page, pages
+from node.features.approvals.signed_links.queries import (
+    GetApprovalLinkTarget,
+    GetSignalLinkTarget,
+    SignedLinkTarget,
+)
+from node.language import codec
+from node.language.v2.steps.approval_decisions import DECISION_FORMAT_HINT
+from node.language.values import Value
+from node.values.signed_links import PATH, LinkClaims, verify_link_token
+
+TAG: Final = "links"
+TAG_ABOUT: Final = "Addresses by which others send a signal without a login"
+
+SENT_PER_S_MAX: Final = 10.0
+"""To one execution: its steps wait for a few, and each is an entry of the log."""
+SHOWN_PER_S_MAX: Final = 100.0
+"""Pages of the questions of one execution, and the pictures on them."""
+
+_PATH: Final = f"{PATH}/{{id}}/{{signal}}/{{token}}"
+
+
+@Route(
+    f"GET {_PATH}",
+    "showLink",
+    Permission.OPEN,
+    {200: ""},
+    content="text/html",
+    parameters=(query("file", TEXT, "A picture or a file of the question, as its page names it."),),
+    problems=(404, 410, 429, 503),
+)
+async def show_link(call: Call) -> AnyReply:
+    """A page that posts to this address: with a question, or with a button. Nothing else happens by GET."""
+    try:
+        claims = await _verify_link(call)
+        if claims.path is not None:
+            call.server.rate_limiter.take(
+                f"pages of {call.parameters['id']}", SHOWN_PER_S_MAX, limit="shown_per_s_max"
+            )
+            view = await _approval_for_link(call, claims, claims.path)
+            return (
+                await approval_page.show_approval(call, view)
+                if view
+                else approval_page.not_open_yet_reply(call)
+            )
+        target = await _link_target(call, claims)
+        if target.takes == "nothing":
+            raise _gone()
+    except ThaiyyalError as error:
+        return _error_reply(call, error)
+    if target.takes == "login":
+        return pages.message_page(*_ERROR_PAGES["not_an_approver"])
+    return pages.decision_page() if target.takes == "decision" else pages.signal_page()
+
+
+@Route(
+    f"POST {_PATH}",
+    "sendByLink",
+    Permission.OPEN,
+    {200: "LinkTaken"},
+    any_body=True,
+    problems=(400, 403, 404, 408, 410, 413, 415, 422, 429, 503),
+)
+async def send_by_link(call: Call) -> AnyReply:
+    """Send the signal that the address is for; durable when it is answered.
+
+    Its value is the body, as of a web hook, or the fields of the query where there is none. The same one counts once.
+    The link of a question takes its answer, as JSON or as a form, once.
+    """
+    try:
+        claims = await _verify_link(call)
+        call.server.rate_limiter.take(
+            f"links of {call.parameters['id']}", SENT_PER_S_MAX, limit="sent_per_s_max"
+        )
+        if claims.path is not None:
+            view = await _approval_for_link(call, claims, claims.path)
+            return (
+                await approval_page.submit_response(call, view)
+                if view
+                else approval_page.not_open_yet_reply(call)
+            )
+        await _send(call, claims)
+    except ThaiyyalError as error:
+        return _error_reply(call, error)
+    if pages.is_for_browser(call):
+        return pages.message_page("Thank you", "This was received. You can close the page.")
+    return Reply(as_json({"received": True}))
+
+
+async def _verify_link(call: Call) -> LinkClaims:
+    """What the address holds. Raises NotFound for a wrong one."""
+    id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
+    vault = call.node.vault
+
+    def read() -> LinkClaims | None:
+        key = vault.link_key()
+        return None if key is None else verify_link_token(key, id, signal, token)
+
+    if (claims := read()) is not None and not call.node.watch.has_current_access_data():
+        await vault.catch_up(CLUSTER)  # The key that this node knows may have been replaced.
+        claims = read()
+    if claims is None:
+        who = f"wrong addresses from {call.caller.address}"
+        call.server.rate_limiter.take(who, FAILED_LOGINS_PER_S_MAX, limit="failed_logins_per_s_max")
+        await vault.catch_up(CLUSTER)  # the key may be younger than what is known here
+        if (claims := read()) is None:
+            raise NotFound("nothing is at this address")
+    return claims
+
+
+async def _link_target(call: Call, claims: LinkClaims) -> SignedLinkTarget:
+    """Raises NotFound for an execution that is not kept any more."""
+    path = claims.round[1] if claims.round else None
+    with acting_as(None):
+        return await call.call_leader(
+            GetSignalLinkTarget(call.parameters["id"], call.parameters["signal"], path)
+        )
+
+
+def _set_link_caller(call: Call, claims: LinkClaims, target: SignedLinkTarget | ApprovalRequestView) -> None:
+    """Whom the link of a marked execution went to is not said: no erasure reaches the audit log."""
+    who = LINK if target.is_marked else claims.subject
+    set_caller(
+        Caller(who, target.tenant, "", LINK, call.caller.address, call.caller.request_id, wants_masks=True)
+    )
+
+
+async def _approval_for_link(
+    call: Call, claims: LinkClaims, path: tuple[int, ...]
+) -> ApprovalRequestView | None:
+    """None: it may yet be asked. Raises NotFound, and ApiError when it never will."""
+    view = await approval_page.find_approval(call, path)
+    if view is None:
+        with acting_as(None):
+            target = await call.call_leader(
+                GetApprovalLinkTarget(call.parameters["id"], call.parameters["signal"], path)
+            )
+        _set_link_caller(call, claims, target)
+        if target.takes != "nothing":
+            return None
+        view = await approval_page.find_approval(call, path)  # it may have begun to wait in between
+        if view is None:
+            raise _gone()
+    _set_link_caller(call, claims, view)
+    return view
+
+
+async def _send(call: Call, claims: LinkClaims) -> None:
+    target = await _link_target(call, claims)
+    id, signal, token = (call.parameters[name] for name in ("id", "signal", "token"))
+    headers, query = header_map(call.request.headers.items()), call.request.rel_url.raw_query_string
+    body = await call.any_body()
+
+    def read() -> tuple[bytes, str]:
+        delivery = read_delivery(None, "POST", headers, query, body)
+        value: Value = delivery.event["body"] if body else delivery.event["query"] or None
+        payload = codec.encode(_decision_from_form(value) if target.takes == "decision" else value)
+        signed = (
+            f"id {delivery.id}".encode() if delivery.id is not None else b"%b?%b" % (body, query.encode())
+        )
+        return payload, hmac.digest(token.encode(), signed, "sha256").hex()[:32]  # tells nobody what was said
+
+    try:
+        payload, digest = await call.server.decode(len(body), read)
+    except (TooManyFormFields, codec.CodecError) as error:
+        raise invalid_value("the body", str(error)) from None
+    _set_link_caller(call, claims, target)
+    key = f"link/{signal}/{digest}"
+    try:
+        if claims.round or call.node.level() >= LEVEL_0_23:
+            await call.call_leader(SendSignalToStep(id, signal, payload, key, *(claims.round or ("", ()))))
+        else:
+            await call.call_leader(SendSignal(id, signal, payload, key))
+    except (Conflict, RequestInvalid) as error:
+        raise await _public_error(call, error, claims) from None
+
+
+def _decision_from_form(value: Value) -> Value:
+    """A form has texts alone, and fields that were left empty."""
+    if type(value) is not dict:
+        return value
+    value = {name: each for name, each in value.items() if (name, each) != ("comment", "")}
+    approved = value.get("approved")
+    return value | {"approved": approved == "true"} if approved in ("true", "false") else value
+
+
+async def _public_error(call: Call, error: Conflict | RequestInvalid, claims: LinkClaims) -> ThaiyyalError:
+    """What a stranger may know of a refusal."""
+    code = error.detail_code if isinstance(error, RequestInvalid) else error.code
+    if code == "decision_invalid":
+        return ApiError(code, f"this takes a decision: {DECISION_FORMAT_HINT}")
+    if code not in ("not_an_approver", "path_required", "not_waiting", "signal_unknown", "conflict"):
+        return invalid_value("the body", "cannot be taken")
+    takes = (await _link_target(call, claims)).takes
+    if takes == "login" or code in ("not_an_approver", "path_required"):
+        return ApiError(
+            "not_an_approver",
+            "somebody decides this who is logged in",
+            what_to_do="Log in, and decide there.",
+        )
+    return _gone() if takes == "nothing" else _try_later()
+
+
+def _gone() -> ApiError:
+    return ApiError("gone", "nobody waits for this any more")
+
+
+def _try_later() -> ApiError:
+    return ApiError(
+        "unavailable",
+        "this cannot be taken now",
+        what_to_do="Send it again in a minute.",
+        headers={"Retry-After": "60"},
+    )
+
+
+def _error_reply(call: Call, error: ThaiyyalError) -> Reply:
+    """As a stranger may see it: a page for a browser, a problem for a program."""
+    if isinstance(error, NotFound):
+        error = ApiError("not_found", "nothing is at this address", what_to_do="Ask for a new one.")
+    elif isinstance(error, Overloaded):
+        error = Overloaded(
+            "too much comes to this address", limit=error.limit, retry_after_s=error.retry_after_s
+        )
+    elif not isinstance(error, ApiError):
+        error = _try_later()
+    if not pages.is_for_browser(call):
+        raise error
+    reply = error_reply(error, call.request.request_id)
+    code = error.api_code if isinstance(error, ApiError) else error.code
+    title, text = (
+        _ERROR_PAGES.get(code)
+        or _ERROR_PAGES["unavailable" if reply.status in (429, 503) else "invalid_value"]
+    )
+    return pages.message_page(title, text, status=reply.status, headers=reply.headers)
+
+
+_ERROR_PAGES: Final = {
+    "not_found": ("Nothing is here", "The address is wrong, or too old."),
+    "gone": ("This is over", "Nobody waits for this any more."),
+    "not_an_approver": ("Please log in", "Somebody decides this who is logged in."),
+    "too_large": ("This is too much", "Nothing was changed. Go back, and send less."),
+    "invalid_value": ("This was not understood", "Nothing was changed."),
+    "unavailable": ("Please try again", "This cannot be taken now. Try it again in a minute."),
+}
+
+
+SCHEMAS: Final[dict[str, Json]] = {"LinkTaken": object_of({"received": {"const": True}})}

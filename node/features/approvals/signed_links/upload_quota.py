@@ -1,0 +1,41 @@
+"""What the links of a question have put into the store through this node, and is still kept there."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Hashable
+from typing import Final
+
+from node.features.approvals.signed_links.value_html import size_text
+
+UPLOAD_TTL_S: Final = 3600.0
+"""A file of an answer that was not taken lies in the store so long."""
+held_bytes_max: Final = 256 * 1024 * 1024
+held_files_max: Final = 100
+"""Of one question, within KEPT_S."""
+
+
+class LinkUploadQuota:
+    """When each file came, and its size, by questions: first that which has had none for the longest time."""
+
+    def __init__(self) -> None:
+        self._files: OrderedDict[Hashable, list[tuple[float, int]]] = OrderedDict()
+
+    def reserve(self, approval: Hashable, size: int, now: float) -> str:
+        """Count a file. Else its fault: why there is no room for it."""
+        while self._files and next(iter(self._files.values()))[-1][0] <= now - UPLOAD_TTL_S:
+            self._files.popitem(last=False)
+        files = [each for each in self._files.get(approval, ()) if each[0] > now - UPLOAD_TTL_S]
+        if len(files) >= held_files_max:
+            return _quota_message(f"{held_files_max} files", "held_files_max", "send it later")
+        if size + sum(each for _, each in files) > held_bytes_max:
+            return _quota_message(
+                size_text(held_bytes_max), "held_bytes_max", "send a smaller one, or this one later"
+            )
+        self._files[approval] = [*files, (now, size)]
+        self._files.move_to_end(approval)
+        return ""
+
+
+def _quota_message(maximum: str, limit: str, advice: str) -> str:
+    return f"was not taken: this link takes up to {maximum} in an hour (limit: {limit}); {advice}"

@@ -1,1 +1,0 @@
-"""What an approval asks people: hand it on, ask back, reply."""

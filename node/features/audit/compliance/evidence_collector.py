@@ -1,0 +1,237 @@
+"""Gathering what reports are made of, at the leader.
+
+A year of records takes longer than a request may. So the work is done in small steps while somebody asks, and stays
+where it is between their requests; nothing runs for a client that has gone. Another leader begins anew.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary, proxy
+
+import msgspec
+from msgspec.structs import replace
+
+from node.caller import current_caller
+from node.coordinator.audit_log.corruption import report_corruption
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.state.audit.audit_records import CLUSTER, AuditRecord, record_of
+from node.coordinator.state.auth.rbac import ALL
+from node.coordinator.state.store.audit import ChainPosition
+from node.errors import Conflict, Overloaded, Unavailable
+from node.features.audit.compliance import state
+from node.features.audit.compliance.checks import CHECKS
+from node.features.audit.compliance.coverage import ROLLBACKS, PeriodExtent, find_period_extent
+from node.features.audit.compliance.findings import StateEvidence, format_day
+from node.features.audit.compliance.log_checks import LOOKBACK_ACTIONS, PERIOD_ACTIONS, AuditLogChecker
+from node.features.audit.compliance.processing_record import ProcessingRecordBuilder
+from node.features.audit.compliance.report import ReportEvidence, ReportPeriod
+from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+WORK_S: Final = 3.0
+"""For one request; a call between nodes may take 15 s."""
+under_way_max: Final = 4
+"""Periods at once, of one tenant or of the cluster; further ones are refused."""
+running_total_max: Final = 16
+_ABANDON_AFTER_S: Final = 60.0
+"""What nobody has asked for so long is given up."""
+_SLICE: Final = 500  # records between two turns of the loop: some 2 ms
+
+
+@dataclass(slots=True)
+class _LogScan:
+    """One walk through the log; it has come to `after`."""
+
+    record_filter: AuditRecordFilter
+    consume: Callable[[AuditRecord], None]
+    after: int
+    up_to: int
+
+
+class EvidenceCollector:
+    """Of one period. A step that is broken off has changed nothing, or is not done twice."""
+
+    def __init__(self, leader: Coordinator, period: ReportPeriod, extent: PeriodExtent, now: int) -> None:
+        self._leader, self._period, self._extent, self._now = leader, period, extent, now
+        self._end = min(period.until, now + 1)
+        log_checker = self._log_checker = AuditLogChecker(
+            since=period.since, until=self._end, known_from=extent.known_from
+        )
+        tenant, rollbacks = period.tenant, AuditRecordFilter(tenant=CLUSTER, actions=frozenset(ROLLBACKS))
+        self._rollbacks: list[AuditRecord] = []
+        self._scans = [
+            _LogScan(
+                AuditRecordFilter(tenant=tenant, actions=LOOKBACK_ACTIONS),
+                log_checker.consume,
+                extent.before,
+                extent.after,
+            ),
+            _LogScan(
+                AuditRecordFilter(tenant=tenant, actions=PERIOD_ACTIONS),
+                log_checker.consume,
+                extent.after,
+                extent.last,
+            ),
+            _LogScan(
+                AuditRecordFilter(tenant=tenant, refused=True),
+                log_checker.consume_refused,
+                extent.after,
+                extent.last,
+            ),
+            _LogScan(rollbacks, self._rollbacks.append, extent.after, extent.next),
+        ]
+        self._checked: ChainPosition | None = None
+        self._is_checked = False
+        self._records = self._records_left()
+        self._key = (tenant or ALL, format_day(period.until - 1))
+        self._state_work: tuple[ClusterStateChecker, ProcessingRecordBuilder] | None = None
+        self.evidence: ReportEvidence | None = None
+        self.lock = asyncio.Lock()
+        self.requested_at = 0.0
+
+    @property
+    def progress(self) -> float:
+        """From 0 to below 1."""
+        return round(0.95 * (1 - self._records_left() / max(self._records, 1)), 3)
+
+    async def step(self) -> None:
+        """Raises Unavailable, and may be called again."""
+        scan = next((each for each in self._scans if each.after < each.up_to), None)
+        if scan is not None:
+            await self._read(scan)
+        elif not self._is_checked:
+            await self._verify_chain()
+        elif not self._extent.last or self._now < self._period.since:  # today's state says nothing of it
+            self._finish(None, is_stored=False)
+        elif (stored := self._stored_evidence()) is not None:
+            self._finish(stored, is_stored=True)
+        elif self._state_work is None:
+            state_checker = ClusterStateChecker(
+                self._leader, self._period.tenant, self._end, self._log_checker
+            )
+            processing = ProcessingRecordBuilder(self._leader, state_checker)
+            await state_checker.run()
+            await processing.start()
+            self._state_work = state_checker, processing
+        elif self._state_work[1].waiting:
+            await self._state_work[1].step()
+        else:
+            (state_checker, processing), self._state_work = self._state_work, None
+            record, left_out = await processing.finish()
+            found = {check.id: state_checker.found[check.id] for check in CHECKS if check.basis == "state"}
+            state_evidence = StateEvidence(self._now, found, state_checker.protected, record, left_out)
+            await self._store_evidence(state_evidence)
+            self._finish(
+                self._stored_evidence() or state_evidence, is_stored=self._stored_evidence() is not None
+            )
+
+    def _records_left(self) -> int:
+        return sum(max(each.up_to - each.after, 0) for each in self._scans)
+
+    async def _read(self, scan: _LogScan) -> None:
+        found = await self._leader.audit_log.oldest(scan.record_filter, after=scan.after, up_to=scan.up_to)
+        for position, text in enumerate(found.texts, 1):
+            record = record_of(text)
+            scan.consume(record)
+            scan.after = record.number
+            if position % _SLICE == 0:
+                await asyncio.sleep(0)
+        scan.after = scan.up_to if found.next is None else found.next
+
+    async def _verify_chain(self) -> None:
+        """Segments are checked whenever they are read, and rows of history.db here. Raises Conflict."""
+        log, position, extent = self._leader.audit_log, self._checked, self._extent
+        found = await log.read_rows(extent.before if position is None else position.number, extent.last)
+        if found.texts:
+            if position is not None and found.start.number == position.number and found.start != position:
+                raise report_corruption(
+                    f"record {position.number + 1} of the audit log does not fit its chain"
+                )
+            await log.check(found)
+            self._checked = found.end
+            return
+        if position is not None:
+            await log.verify_chain_from(position)
+        # Anew: some may have gone meanwhile.
+        self._extent = await find_period_extent(log, self._period, self._now, self._rollbacks)
+        self._is_checked = True
+
+    def _stored_evidence(self) -> StateEvidence | None:
+        row = state.STATE_EVIDENCE.of(self._leader.state).get(self._key) if self._extent.is_over else None
+        return msgspec.json.decode(zlib.decompress(row.look), type=StateEvidence) if row is not None else None
+
+    async def _store_evidence(self, state_evidence: StateEvidence) -> None:
+        if not self._extent.is_over or self._leader.cluster_level() < state.LEVEL:
+            return
+        packed = await asyncio.to_thread(zlib.compress, msgspec.json.encode(state_evidence))
+        caller = current_caller()
+        if caller is not None and self._period.tenant is not None:
+            caller = replace(caller, tenant=self._period.tenant)
+        if len(packed) <= state.evidence_bytes_max:
+            with suppress(Conflict):  # another report was faster, or there is no room
+                await self._leader.propose(
+                    state.StoreStateEvidence(*self._key, packed), size=len(packed), caller=caller
+                )
+
+    def _finish(self, state_evidence: StateEvidence | None, *, is_stored: bool) -> None:
+        extent = self._extent
+        findings = {
+            **self._log_checker.finish(state_evidence.protected if state_evidence else []),
+            "log-whole": extent.gaps,
+        }
+        has_records = extent.has_records and self._now >= self._period.since
+        lacks = (self._log_checker.is_overrun, extent.lacks_before)
+        interventions = self._log_checker.interventions
+        self.evidence = ReportEvidence(
+            extent.coverage, has_records, findings, state_evidence, is_stored, *lacks, interventions
+        )
+
+
+_running: Final[WeakKeyDictionary[Coordinator, dict[ReportPeriod, EvidenceCollector]]] = WeakKeyDictionary()
+
+
+async def collect_evidence(leader: Coordinator, period: ReportPeriod) -> ReportEvidence | float:
+    """Work on it for a while: all that was found, or how far it has come. Raises Unavailable, Overloaded, and
+    Conflict where the log was changed on this disk."""
+    if not leader.history_complete:
+        raise Unavailable("this node copies the audit log from another one; ask again in a moment")
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + WORK_S
+    known = _running.setdefault(leader, {})
+    for abandoned in [
+        each for each, collector in known.items() if collector.requested_at < clock() - _ABANDON_AFTER_S
+    ]:
+        del known[abandoned]
+    if period not in known:
+        now = to_milliseconds(leader.cluster_clock.now())
+        extent = await find_period_extent(leader.audit_log, period, now)
+        own = sum(each.tenant == period.tenant for each in known)
+        if own >= under_way_max or len(known) >= running_total_max:
+            text = f"reports of {len(known)} periods are being made; wait for one of them"
+            raise Overloaded(text, limit="reports.under_way_max", retry_after_s=5.0)
+        known.setdefault(period, EvidenceCollector(proxy(leader), period, extent, now))
+    collector = known[period]
+    collector.requested_at = clock()
+    async with collector.lock:
+        while collector.evidence is None:
+            try:
+                await collector.step()
+            except Conflict:  # what it has read counts for nothing
+                known.pop(period, None)
+                raise
+            if clock() >= deadline:
+                break
+            await asyncio.sleep(0)
+    if collector.evidence is None:
+        return collector.progress
+    if known.get(period) is collector:
+        del known[period]
+    return collector.evidence

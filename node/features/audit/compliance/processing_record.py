@@ -1,0 +1,224 @@
+"""The record of processing: which workflow handles which classes of data, who may see them, where they go, and how long
+they stay. Of each workflow the last version before the period's end, with the marks and rules of the state."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from node.authorization.permissions import PERMISSION_REQUIREMENTS, Permission
+from node.authorization.policies import load_policies
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.run.lifecycle.classification import classification_of
+from node.coordinator.state.audit.audit_records import clean
+from node.coordinator.state.resources.releases import SHARE_SCALE
+from node.coordinator.state.resources.workflows import StoredVersion, StoredWorkflow
+from node.features.audit.compliance.findings import ProcessingActivity, format_duration
+from node.features.audit.compliance.state_checks import ClusterStateChecker, to_milliseconds
+from node.language.classification.declarations import EVERY_INPUT
+from node.language.classification.propagation import (
+    COMPUTED,
+    ClassifiedDataExit,
+    ClassifiedDataFlow,
+    classified_flow_of,
+)
+from node.language.messages import WorkflowClassification
+from node.tenants import key_of
+from node.values.classified_format import merge_classes
+from thaiyyal.api.workflows.names import LIVE
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+workflows_max: Final = 1_000
+"""With marked data, in one record; it says how many more there are."""
+_LISTED_MAX: Final = 30
+"""Rules, or places, in one line."""
+_DESTINATION_PREFIXES: Final = {
+    "http": "",
+    "client": "HTTP client ",
+    "python": "Python step ",
+    "sub_workflow": "workflow ",
+}
+
+_Key = tuple[str, str]
+
+
+class ProcessingRecordBuilder:
+    """`begin`, then `step` while anything is `waiting`, then `finish`."""
+
+    def __init__(self, leader: Coordinator, state_checker: ClusterStateChecker) -> None:
+        self._leader, self._state_checker = leader, state_checker
+        self.waiting: dict[_Key, None] = {}
+        self._inherited_classes: dict[_Key, tuple[str, ...]] = {}  # by the workflows that start it
+        self._flows: dict[
+            _Key, tuple[StoredVersion, list[str], ClassifiedDataFlow]
+        ] = {}  # with their subjects
+        self._left_out: set[_Key] = set()
+
+    async def start(self) -> None:
+        """Find the workflows that have marks."""
+        async for key in scan_in_chunks(self._state_checker.workflows):
+            version = self._version(key)
+            if version is not None and self._classification(key, version) is not None:
+                self.waiting[key] = None
+
+    async def step(self) -> None:
+        """Follow the classes through one workflow, off the loop."""
+        key = next(iter(self.waiting))
+        version = self._version(key)
+        if key not in self._flows and len(self._flows) >= workflows_max:
+            self._left_out.add(key)
+        elif version is not None:
+            classification = self._classification(key, version) or WorkflowClassification()
+            every = merge_classes(
+                classification.inputs.get(EVERY_INPUT, ()), self._inherited_classes.get(key, ())
+            )
+            classification = replace(
+                classification, inputs=classification.inputs | ({EVERY_INPUT: every} if every else {})
+            )
+            leader = self._leader
+            whole = (
+                await leader._definitions.compiled(await leader.fetch_plan(version.plan), version.plan)
+            ).full_plan
+            assert whole is not None, "the language's compiler gives it"
+            plan = await asyncio.to_thread(whole)
+            flow = await asyncio.to_thread(classified_flow_of, plan, classification)
+            of_items = [f"each item of step {id}" for id in plan.definition.classification.item_subjects]
+            self._flows[key] = (
+                version,
+                _truncate_list([clean(each) for each in (*classification.subjects, *of_items)]),
+                flow,
+            )
+            del self.waiting[key]
+            self._propagate_to_children(key[0], flow)
+            return
+        del self.waiting[key]
+
+    async def finish(self) -> tuple[list[ProcessingActivity], int]:
+        """(the record, workflows that it leaves out). The survey gets what it shows."""
+        state_checker, record = self._state_checker, list[ProcessingActivity]()
+        seen_by: dict[_Key, list[str]] = {}
+        for (tenant, id), (version, subjects, flow) in sorted(self._flows.items()):
+            await asyncio.sleep(0)
+            origin = ("registerWorkflow", id)
+            has_subject = (
+                bool(subjects) or (tenant, id) in self._inherited_classes
+            )  # then it has that of its parent
+            state_checker.record_result(
+                "subjects-named", "" if has_subject else f"{id} has no subject", tenant, origin
+            )
+            computed = ", ".join(each.step for each in flow.exits if each.to == COMPUTED)
+            state_checker.record_result(
+                "recipients-named", computed and f"{id} computes it in step {computed}", tenant, origin
+            )
+            for name in flow.classes:
+                if (tenant, name) not in seen_by:
+                    texts = self._leader.state.rights.texts_for(tenant)
+                    seen_by[tenant, name] = _truncate_list(
+                        await asyncio.to_thread(describe_readers, texts, tenant, name)
+                    )
+                    what = (
+                        ""
+                        if self._retention_s(tenant, name) is not None
+                        else f"class {name} is kept as the history is"
+                    )
+                    state_checker.record_result("classes-expire", what, tenant, ("putClass", name))
+                destinations = _truncate_list(
+                    sorted({_describe_destination(each) for each in flow.exits if name in each.classes})
+                )
+                fields = (clean(version.description), name, subjects, seen_by[tenant, name], destinations)
+                record.append(
+                    ProcessingActivity(
+                        tenant, id, version.version, *fields, self._describe_retention(tenant, id, name)
+                    )
+                )
+        return record, len(self._left_out)
+
+    def _version(self, key: _Key) -> StoredVersion | None:
+        workflow = self._leader.state.workflows.get(key_of(*key))
+        return None if workflow is None else live_version_at(workflow, self._state_checker.at)
+
+    def _classification(self, key: _Key, version: StoredVersion) -> WorkflowClassification | None:
+        state = self._leader.state
+        return classification_of(state, *key, state.definitions[version.plan].plan)
+
+    def _propagate_to_children(self, tenant: str, flow: ClassifiedDataFlow) -> None:
+        """A workflow that a step starts handles what it is given: perhaps in any of its inputs."""
+        for each in flow.exits:
+            known = self._inherited_classes.get((tenant, each.to), ())
+            if (
+                each.kind == "sub_workflow"
+                and each.to != COMPUTED
+                and merge_classes(known, each.classes) != known
+            ):
+                self._inherited_classes[tenant, each.to] = merge_classes(known, each.classes)
+                self.waiting[tenant, each.to] = None
+
+    def _retention_s(self, tenant: str, name: str) -> float | None:
+        row = self._leader.state.classes.named(tenant, name)
+        return row.keep_s if row is not None else None
+
+    def _describe_retention(self, tenant: str, workflow: str, name: str) -> str:
+        own = self._retention_s(tenant, name)
+        span = format_duration(to_milliseconds(self._leader.settings.history_keep_s if own is None else own))
+        return f"{span} after the end of an execution{', as its history' if own is None else ''}, unless it is held"
+
+
+def live_version_at(workflow: StoredWorkflow, at_ms: int) -> StoredVersion | None:
+    """In the middle of a release its old version. Where the kept moves do not tell, the newest of that time."""
+    moves = [move for move in workflow.moves if move.label == LIVE]
+    number = moves[0].old if moves else workflow.current.version
+    for move in moves:
+        if to_milliseconds(move.at) < at_ms:
+            number = move.new if move.share == SHARE_SCALE else move.old
+    versions = workflow.find_version(number), *reversed(workflow.versions)
+    return next(
+        (each for each in versions if each is not None and to_milliseconds(each.created_at) < at_ms), None
+    )
+
+
+def _describe_destination(exit: ClassifiedDataExit) -> str:
+    if exit.kind == "cache":
+        return "the cache"
+    return clean(
+        f"{_DESTINATION_PREFIXES[exit.kind]}{exit.to}"
+        if exit.to != COMPUTED
+        else f"(computed in step {exit.step})"
+    )
+
+
+def _truncate_list(texts: list[str]) -> list[str]:
+    return (
+        texts if len(texts) <= _LISTED_MAX else [*texts[:_LISTED_MAX], f"and {len(texts) - _LISTED_MAX} more"]
+    )
+
+
+def describe_readers(texts: tuple[str, ...], tenant: str, name: str) -> list[str]:
+    """The role that sees a class, and the rules that may say otherwise."""
+    found = [f"role {PERMISSION_REQUIREMENTS[Permission.DATA_READ].role}"]
+    for rule in (rule for text in texts for rule in load_policies(text) if not rule.step_actions):
+        policy = json.loads(rule.canonical_json)
+        actions, things = list(_scope_entities(policy["action"])), list(_scope_entities(policy["resource"]))
+        is_of_class = policy["resource"].get("entity_type", "Class") == "Class" and all(
+            thing in (("Tenant", tenant), ("Class", name)) for thing in things
+        )
+        if is_of_class and (not actions or ("Action", Permission.DATA_READ) in actions):
+            who = (
+                "".join(f"{kind.lower()} {id}" for kind, id in _scope_entities(policy["principal"]))
+                or "anybody"
+            )
+            how = f"rule {rule.id}{', under conditions' if policy['conditions'] else ''}"
+            found.append(clean(f"{'' if rule.permits else 'not '}{who} ({how})"))
+    return found
+
+
+def _scope_entities(scope: Any) -> Iterator[tuple[str, str]]:
+    """(type, id) of what a part of a rule's head names."""
+    scope = scope.get("in", scope)
+    for entity in [scope["entity"]] if "entity" in scope else scope.get("entities", ()):
+        yield entity["type"], entity["id"]

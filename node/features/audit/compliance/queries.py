@@ -1,0 +1,64 @@
+"""A report is made at the leader, which signs only what it has made."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from node.caller import resolve_actor
+from node.cluster.rpc.queries import Query
+from node.errors import Unavailable
+from node.features.audit.compliance.evidence_collector import collect_evidence
+from node.features.audit.compliance.report import ReportEvidence, ReportPeriod, build_report
+from node.features.audit.compliance.signed_files import render_report_files, sign_report_files
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class ComplianceReportResult(Struct, frozen=True, array_like=True):
+    """`packed`: JSON, compressed; empty while it is not done."""
+
+    progress: float
+    packed: Plain = b""
+
+
+class GenerateComplianceReport(Query[ComplianceReportResult], frozen=True, tag=1):
+    """Goes on with a report. Done, it is the report, or with `as_files` its texts by name. Raises Overloaded."""
+
+    method = "engine.reports"
+    asked_by = "any node"
+    standard: str
+    cluster: str
+    period: ReportPeriod
+    as_files: bool
+    organization: str = ""
+
+    async def execute(self, leader: Coordinator) -> ComplianceReportResult:
+        evidence = await collect_evidence(leader, self.period)
+        if not isinstance(evidence, ReportEvidence):
+            return ComplianceReportResult(evidence)
+        heading = {"organization": self.organization, "author": resolve_actor()[0]}
+        report = await asyncio.to_thread(
+            build_report, self.standard, self.cluster, self.period, evidence, **heading
+        )
+        if not self.as_files:
+            return ComplianceReportResult(1.0, await asyncio.to_thread(_compress_json, report))
+        files = await asyncio.to_thread(render_report_files, report)
+        if leader.signer is None:
+            raise Unavailable("this node has no key to sign a report with")
+        try:
+            signer = leader.signer()
+        except ValueError as error:
+            raise Unavailable(f"a report cannot be signed with the key of this node: {error}") from error
+        files = sign_report_files(files, signer, leader.state.audit.number, wall=leader.clock.wall())
+        return ComplianceReportResult(1.0, await asyncio.to_thread(_compress_json, files))
+
+
+def _compress_json(document: object) -> bytes:
+    return zlib.compress(msgspec.json.encode(document), 1)

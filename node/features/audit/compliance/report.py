@@ -1,0 +1,271 @@
+"""A report, as the API answers it and as its files are made from. Pure: equal findings give an equal report."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, Literal
+
+import msgspec
+from msgspec import Struct
+
+from node.api.responses.render import time_text
+from node.features.audit.compliance.checks import CHECKS, OPERATOR, ComplianceCheck, EvidenceBasis
+from node.features.audit.compliance.findings import (
+    ComplianceFinding,
+    ExceptionCase,
+    ProcessingActivity,
+    StateEvidence,
+    format_day,
+)
+from node.features.audit.compliance.grouping import ExceptionGroup, groups_of
+from node.features.audit.compliance.interventions import Intervention, InterventionLog
+from node.features.audit.compliance.standards import STANDARDS
+
+CheckStatus = Literal["holds", "exceptions", "nothing_to_test", "not_ours"]
+RESULTS: Final[Mapping[CheckStatus, str]] = {
+    "exceptions": "Exceptions",
+    "holds": "Holds",
+    "nothing_to_test": "Nothing to test",
+    "not_ours": "Not ours",
+}
+DISCLAIMER: Final = (
+    "This is evidence about one system, for an auditor to judge. It does not say that a control is met, and has only "
+    "the controls that some check speaks to. The words beside their numbers are not those of the standard."
+)
+_WITHOUT_RECORDS: Final = "whoever has records of this period: the cluster has none"
+
+
+class ReportPeriod(Struct, frozen=True, array_like=True):
+    """From `since` to before `until`, both midnight in UTC. `tenant` None: all of them, and the cluster."""
+
+    tenant: str | None
+    since: int
+    until: int
+
+
+class AuditLogCoverage(Struct, frozen=True):
+    """How much of the period the log has. `text` says so in one sentence. The records, and the chain's hash behind
+    the last one, are None while the period goes on, and where it has none."""
+
+    is_whole: bool
+    text: str
+    first: int | None
+    last: int | None
+    hash: str | None
+
+
+class ReportEvidence(Struct, frozen=True):
+    """What all reports of a period are made of. `look` None: the log has nothing up to its end. `has_records`: of the
+    period, or it was quiet. `is_kept`: the look is that of the first report. `lacks_before`: see Extent."""
+
+    coverage: AuditLogCoverage
+    has_records: bool
+    findings: dict[str, ComplianceFinding]
+    state_evidence: StateEvidence | None = msgspec.field(name="look")
+    is_stored: bool = msgspec.field(name="is_kept")
+    is_overrun: bool
+    lacks_before: bool
+    interventions: InterventionLog
+
+
+class ReportedException(Struct, frozen=True):
+    """A `Case`, for others."""
+
+    record: int | None
+    at: str | None
+    tenant: str
+    who: str
+    what: str
+
+
+class ComplianceCheckOutcome(Struct, frozen=True):
+    """Of one check. `evidence`: from what, and how much was looked at; or who has to show it."""
+
+    id: str
+    topic: str
+    says: str
+    result: CheckStatus
+    basis: EvidenceBasis
+    evidence: str
+    limit: str
+    shown_by: str
+    controls: tuple[str, ...]
+    looked_at: int
+    exceptions_count: int
+    exceptions: list[ReportedException]
+    exception_groups: list[ExceptionGroup] = []
+
+    @property
+    def ungrouped_count(self) -> int:
+        """Return the number of exceptions that are in no group, because the check has too many groups."""
+        return self.exceptions_count - sum(group.count for group in self.exception_groups)
+
+
+class ComplianceControl(Struct, frozen=True):
+    """With the ids of the checks that speak to it."""
+
+    id: str
+    about: str
+    checks: list[str]
+
+
+class ComplianceReport(Struct, frozen=True, kw_only=True, rename={"first_day": "from", "last_day": "to"}):
+    """`state_of`: the day on which the state was looked at. `processing`: in a report for the GDPR.
+
+    The fields with defaults are missing in the reports of releases up to 0.22, which `compliance verify` still reads.
+    """
+
+    organization: str | None = None
+    first_day: str
+    last_day: str
+    author: str = ""
+    coverage: AuditLogCoverage
+    standard: str
+    title: str
+    cluster: str
+    tenant: str | None
+    state_of: str | None
+    notes: list[str]
+    counts: dict[CheckStatus, int]
+    checks: list[ComplianceCheckOutcome]
+    controls: list[ComplianceControl]
+    processing: list[ProcessingActivity] | None
+    interventions_count: int = 0
+    interventions: list[Intervention] = []
+
+    @property
+    def heading(self) -> dict[str, str]:
+        """Return the labelled facts with which every format of the report starts."""
+        return {
+            "Organization": self.organization or "Not specified",
+            "Period": f"{self.first_day} to {self.last_day} (UTC)",
+            "Author": self.author,
+        }
+
+
+def build_report(
+    standard: str,
+    cluster: str,
+    period: ReportPeriod,
+    gathered: ReportEvidence,
+    *,
+    organization: str = "",
+    author: str = "",
+) -> ComplianceReport:
+    """With the checks that speak to this standard."""
+    state_evidence = gathered.state_evidence
+    checks = [_outcome(check, standard, period, gathered) for check in CHECKS if standard in check.controls]
+    controls = [
+        ComplianceControl(id, about, [check.id for check in checks if id in check.controls])
+        for id, about in STANDARDS[standard].controls.items()
+    ]
+    has_processing = standard == "gdpr"
+    return ComplianceReport(
+        organization=organization or None,
+        first_day=format_day(period.since),
+        last_day=format_day(period.until - 1),
+        author=author,
+        coverage=gathered.coverage,
+        standard=standard,
+        title=STANDARDS[standard].title,
+        cluster=cluster,
+        tenant=period.tenant,
+        state_of=format_day(state_evidence.at) if state_evidence is not None else None,
+        notes=_notes(gathered, period.tenant, has_processing=has_processing),
+        counts={result: sum(check.result == result for check in checks) for result in RESULTS},
+        checks=checks,
+        controls=controls,
+        processing=(state_evidence.processing if state_evidence is not None else [])
+        if has_processing
+        else None,
+        interventions_count=gathered.interventions.count,
+        interventions=gathered.interventions.listed(),
+    )
+
+
+def _notes(gathered: ReportEvidence, tenant: str | None, *, has_processing: bool) -> list[str]:
+    notes, state_evidence = [DISCLAIMER], gathered.state_evidence
+    if state_evidence is not None:
+        storage_note = (
+            "was kept for all reports with this last day"
+            if gathered.is_stored
+            else "is not kept: the next report may differ"
+        )
+        notes.append(
+            f"The state has no past. Checks of it saw it on {format_day(state_evidence.at)}, "
+            "without what was made after the "
+            f"period, and without what had been removed by then; rules, marks, classes and settings that were "
+            f"changed meanwhile count as they were that day. What they saw {storage_note}."
+        )
+    if tenant is not None:
+        notes.append(
+            "Of the log it has this tenant's records. What was done for all tenants, or from another one, such as to "
+            "make a token for this one, is in the report of all."
+        )
+    if (
+        tenant is not None
+        and state_evidence is not None
+        and not _has_seen_any(gathered.findings, state_evidence)
+    ):
+        notes.append(f"No check has found anything of tenant {tenant} to look at: is that its name?")
+    if gathered.lacks_before:
+        notes.append(
+            "Records of the 92 days before the period are gone. An erasure or a failure that was open then may be "
+            "missing here, and a review or a backup of then is not counted."
+        )
+    if gathered.is_overrun:
+        notes.append(
+            "The log has more tokens, workflows or requests than a report follows: exceptions may be missing."
+        )
+    if state_evidence is not None and state_evidence.left_out:
+        where = "the record of processing and " if has_processing else ""
+        notes.append(
+            f"Left out of {where}the checks of personal data: {state_evidence.left_out} workflows with marked data."
+        )
+    return notes
+
+
+def _has_seen_any(findings: Mapping[str, ComplianceFinding], state_evidence: StateEvidence) -> bool:
+    return any(
+        each.looked_at for id, each in {**findings, **state_evidence.findings}.items() if id != "log-whole"
+    )
+
+
+def _outcome(
+    check: ComplianceCheck, standard: str, period: ReportPeriod, gathered: ReportEvidence
+) -> ComplianceCheckOutcome:
+    state_evidence, shown_by = gathered.state_evidence, check.shown_by
+    if check.of_cluster and period.tenant is not None:
+        shown_by = f"{OPERATOR}, by a report of all tenants"
+    elif not shown_by and not (gathered.has_records if check.basis == "log" else state_evidence is not None):
+        shown_by = "" if check.id == "log-whole" and gathered.findings[check.id].count else _WITHOUT_RECORDS
+    elif check.basis == "state" and state_evidence is not None and check.id not in state_evidence.findings:
+        shown_by = f"{OPERATOR}: the state was kept by a release without this check"
+    identity = (check.id, check.topic, check.says)
+    controls = check.controls[standard]
+    if shown_by:
+        return ComplianceCheckOutcome(
+            *identity, "not_ours", "none", f"To be shown by {shown_by}.", "", shown_by, controls, 0, 0, []
+        )
+    is_of_state = check.basis == "state" and state_evidence is not None
+    found = (
+        state_evidence.findings if state_evidence is not None and is_of_state else gathered.findings
+    ).get(check.id) or ComplianceFinding()
+    source = (
+        f"The state on {format_day(state_evidence.at)} only"
+        if state_evidence is not None and is_of_state
+        else "The log of the period"
+    )
+    if not is_of_state and not gathered.coverage.is_whole:
+        source = "The log, as far as it covers the period"
+    evidence = f"{source}. {check.counts[0].upper()}{check.counts[1:]}: {found.looked_at or 'none'}."
+    result: CheckStatus = "exceptions" if found.count else "holds" if found.looked_at else "nothing_to_test"
+    cases = sorted(found.cases, key=lambda case: (case.record or 0, case.tenant, case.what))
+    assessment = (result, check.basis, evidence, check.limit, "", controls)
+    counted = (found.looked_at, found.count, list(map(_reported_exception, cases)), groups_of(found))
+    return ComplianceCheckOutcome(*(identity + assessment + counted))
+
+
+def _reported_exception(case: ExceptionCase) -> ReportedException:
+    at = time_text(case.at / 1000) if case.at is not None else None
+    return ReportedException(case.record, at, case.tenant, case.who, case.what)

@@ -1,0 +1,77 @@
+"""Each node tells its settings once after its start; the one that leads looks for tokens that have run out."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from datetime import UTC, datetime
+from typing import Final, Self
+
+from node.caller import Caller
+from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.auth.api_tokens import ALL_TENANTS
+from node.errors import ThaiyyalError
+from node.features.audit.events.queries import ReportNodeSettings
+from node.features.audit.events.state import EXPIRED_TOKENS, LEVEL, ExpireApiToken
+
+log = logging.getLogger(__name__)
+
+FIRST_POLL_S: Final = 0.1
+POLL_S: Final = 10.0
+"""Between looks, which begin at FIRST_LOOK_S and double: a node that is stopped soon has told its settings, too."""
+
+
+class AuditEventRecorder(BackgroundService):
+    """Of one node."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(node)
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._has_reported = False
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        node, pause_s = self._node, FIRST_POLL_S
+        while True:
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_S)
+            if node.level() < LEVEL:
+                continue
+            try:
+                await self._report_settings()
+                if node.coordinator is not None and node.coordinator.is_leading:
+                    await record_expired_tokens(node.coordinator, node.node_id)
+            except ThaiyyalError as error:
+                log.debug(
+                    "the audit log is told later", extra={"event": "audit.told_later", "error": error.message}
+                )
+
+    async def _report_settings(self) -> None:
+        if self._has_reported:
+            return
+        try:
+            settings = await asyncio.to_thread(self._node.changed_settings)
+        except OSError as error:
+            log.warning(
+                "the node's settings cannot be told to the audit log now; it will be tried again",
+                extra={"event": "audit.settings_not_told", "error": str(error)},
+            )
+            return
+        await self._node.call_leader(ReportNodeSettings(self._node.node_id, settings))
+        self._has_reported = True
+
+
+async def record_expired_tokens(leader: Coordinator, node_id: str) -> None:
+    """A record for each token that has ended and has none, where its tenant's admins see it."""
+    recorded, now = EXPIRED_TOKENS.of(leader.state), leader.cluster_clock.now()
+    tokens = leader.state.access.tokens.values()
+    for token in [token for token in tokens if token.expires_at <= now and token.id not in recorded]:
+        node = Caller(f"node:{node_id}", CLUSTER if token.tenant == ALL_TENANTS else token.tenant, "", "node")
+        about = f"ended {datetime.fromtimestamp(token.expires_at, UTC):%F %T} UTC"
+        await leader.propose(ExpireApiToken(token.id, about), caller=node)

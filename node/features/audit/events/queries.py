@@ -1,0 +1,58 @@
+"""What a node tells the leader of its start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from node.caller import Caller
+from node.cluster.rpc.queries import Mutation
+from node.coordinator.state.audit.audit_records import CLUSTER, INITIAL_SETTINGS, TEXT_CHARS_MAX
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.errors import RequestInvalid
+from node.features.audit.events import state
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+SETTINGS_MAX: Final = 1000
+"""That are not their defaults: a node has a few hundred in all."""
+
+
+class ReportNodeSettings(Mutation[None], frozen=True, tag=250):
+    """All of a node's settings that are not their defaults. Those that it had before leave no record."""
+
+    asked_by = "any node"
+    node: str
+    settings: dict[str, str]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        sizes = [len(name) + len(value) for name, value in self.settings.items()]
+        if len(sizes) > SETTINGS_MAX or max(sizes, default=0) > TEXT_CHARS_MAX:
+            raise RequestInvalid(
+                f"a node tells {SETTINGS_MAX} settings of {TEXT_CHARS_MAX} characters each at most"
+            )
+        await leader.read_barrier()
+        node = Caller(f"node:{self.node}", CLUSTER, "", "node")
+        before = state.recorded_settings(leader.state, self.node)
+        is_initial = not before and leader.cluster_level() >= LEVEL_0_23
+        for changed in batch_setting_changes(before, self.settings):
+            command = state.RecordNodeSettings(self.node, changed, is_initial)
+            await leader.propose(command, size=len(repr(changed)), caller=node)
+
+
+def batch_setting_changes(before: dict[str, str], after: dict[str, str]) -> Iterator[dict[str, str]]:
+    """In parts whose words fit into a record, so that no name is cut off."""
+    batch: dict[str, str] = {}
+    for name in sorted(before.keys() | after.keys()):
+        value = after.get(name, state.DEFAULT)
+        if value == before.get(name, state.DEFAULT):
+            continue
+        if batch and len(state.format_setting_changes(batch | {name: value})) > TEXT_CHARS_MAX - len(
+            INITIAL_SETTINGS
+        ):
+            yield batch
+            batch = {}
+        batch[name] = value
+    if batch:
+        yield batch

@@ -1,0 +1,93 @@
+"""What the audit log has been told, so that each thing is in it once."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import INITIAL_SETTINGS
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.coordinator.state.tables import Rows, Table
+
+LEVEL: Final = 9
+DEFAULT: Final = "=default"
+
+
+class RecordedNodeSettings(Struct, frozen=True, array_like=True):
+    """The settings of one node that are not their defaults (node/process/chosen.py). It belongs to the cluster."""
+
+    settings: dict[str, str]
+
+
+class RecordedTokenExpiry(Struct, frozen=True, array_like=True):
+    """An API token whose end is in the audit log. It belongs to the cluster, as the token does."""
+
+    told_at: float
+
+
+NODE_SETTINGS: Final = Table(
+    "node_settings", "node TEXT, row BLOB", Rows[str, RecordedNodeSettings], home="cluster"
+)
+EXPIRED_TOKENS: Final = Table(
+    "expired_tokens", "id TEXT, row BLOB", Rows[str, RecordedTokenExpiry], home="cluster"
+)
+
+
+def recorded_settings(state: State, node: str) -> dict[str, str]:
+    """As the audit log knows them."""
+    return NODE_SETTINGS.of(state).get(node, RecordedNodeSettings({})).settings
+
+
+def format_setting_changes(changed: dict[str, str]) -> str:
+    """`access.open=true, cluster.join`: digests are left out."""
+    return ", ".join(name + value if value.startswith("=") else name for name, value in changed.items())
+
+
+class RecordNodeSettings(Command, frozen=True, tag=250):
+    """A node has started with these in the place of what it had; DEFAULT: without. Former members are forgotten."""
+
+    feature_level = LEVEL
+    node: str
+    changed: dict[str, str]
+    is_initial: bool = False
+    """Whether these are the first settings that the node reports. It is set from feature level 20 on."""
+
+    def apply(self, context: ApplyContext) -> None:
+        rows, members = NODE_SETTINGS.of(context.state), context.state.membership.members
+        known = recorded_settings(context.state, self.node)
+        settings = {name: value for name, value in (known | self.changed).items() if value != DEFAULT}
+        if self.node not in members:
+            raise Refusal("not_found", f"node {self.node} is no member of the cluster")
+        if settings == known:
+            raise Refusal("conflict", f"these settings of node {self.node} are in the audit log already")
+        rows[self.node] = RecordedNodeSettings(settings)
+        for node in sorted(rows.keys() - members.keys()):
+            del rows[node]
+
+    def audit_description(self) -> AuditDescription:
+        about = INITIAL_SETTINGS * self.is_initial + format_setting_changes(self.changed)
+        return AuditDescription("changeNodeSettings", self.node, about, of_cluster=True)
+
+
+class ExpireApiToken(Command, frozen=True, tag=251):
+    """Its time has ended. The token stays in its list, until it is revoked or makes room."""
+
+    feature_level = LEVEL
+    id: str
+    about: str
+
+    def apply(self, context: ApplyContext) -> None:
+        rows, tokens = EXPIRED_TOKENS.of(context.state), context.state.access.tokens
+        if self.id in rows or self.id not in tokens:
+            raise Refusal("conflict", f"the end of API token {self.id} is in the audit log already")
+        rows[self.id] = RecordedTokenExpiry(context.now)
+        if len(rows) > len(tokens):
+            for id in sorted(rows.keys() - tokens.keys()):
+                del rows[id]
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("expireApiToken", self.id, self.about)

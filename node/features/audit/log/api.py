@@ -1,0 +1,312 @@
+"""/v1/audit: who did what."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Final
+
+import msgspec
+
+from node.api.openapi.schema import (
+    COUNT,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    TEXT,
+    TEXT_OR_NULL,
+    Json,
+    object_of,
+    query,
+    ref,
+)
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply, Reply, StreamReply
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.authorization.permissions import Permission, permits
+from node.errors import Conflict
+from node.features.audit.log.queries import (
+    NEWEST,
+    AuditFilter,
+    ExportAudit,
+    ExportHistory,
+    FinalizeAuditSegment,
+    GetAuditStatus,
+    ListAudit,
+    ProveAuditRecord,
+    stream_export,
+)
+from node.features.audit.log.state import LEVEL
+
+TAG: Final = "audit"
+
+
+_AUDIT_TIMES: Final = (
+    query("since", {"type": "number", "minimum": 0, "maximum": 99_999_999_999}, "Unix time; not earlier."),
+    query("until", {"type": "number", "minimum": 0, "maximum": 99_999_999_999}, "Unix time; earlier."),
+)
+
+
+@Route(
+    "GET /v1/audit",
+    "listAudit",
+    Permission.AUDIT,
+    {200: "AuditPage"},
+    parameters=(
+        query("tenant", TEXT, "Only those of this tenant."),
+        query("who", TEXT, "Only callers whose subject has this in it."),
+        query("action", TEXT, "Only this operation of the API, by its operationId."),
+        query("target", TEXT, "Only what was done to this id or name."),
+        query("refused", {"enum": ["0", "1"]}, "1: only what was denied or refused."),
+        *_AUDIT_TIMES,
+        LIMIT_QUERY,
+        CURSOR_QUERY,
+    ),
+    problems=(400, 404, 503),
+    is_counted=True,
+)
+async def list_records(call: Call) -> AnyReply:
+    """Who did what, from where, when, and what became of it; newest first.
+
+    Records are answered in their canonical text.
+    """
+    query = call.query()
+    limit = query.integer("limit", 50)
+    below = query.integer("cursor", 0)
+    audit_filter = AuditFilter(
+        tenant=_visible_tenant(call, query),
+        who=query.get("who", ""),
+        action=query.get("action", ""),
+        target=query.get("target", ""),
+        refused=query.flag("refused"),
+        since=query.number("since"),
+        until=query.number("until"),
+    )
+    page = await call.call_leader(ListAudit(audit_filter, below or NEWEST, limit))
+    cursor = b"null" if page.cursor is None else b'"%d"' % page.cursor
+    return Reply(b'{"records":[%b],"cursor":%b}\n' % (b",".join(page.records), cursor))
+
+
+@Route(
+    "GET /v1/audit:export",
+    "exportAudit",
+    Permission.AUDIT,
+    {200: ""},
+    parameters=(query("tenant", TEXT, "As this tenant may see it."), *_AUDIT_TIMES),
+    problems=(400, 404, 503),
+    content="application/x-ndjson",
+    is_audited=True,
+)
+async def export(call: Call) -> AnyReply:
+    """The audit log as chained lines of JSON, signed at both ends: `thaiyyal-node audit verify` checks them offline.
+
+    Oldest first. One that cannot be finished has no seal at its end.
+    """
+    query = call.query()
+    audit_filter = AuditFilter(
+        tenant=_visible_tenant(call, query), since=query.number("since"), until=query.number("until")
+    )
+    return await _stream_export(call, ExportAudit(audit_filter))
+
+
+@Route("GET /v1/audit/status", "getAuditStatus", Permission.AUDIT, {200: "AuditStatus"}, problems=(400, 503))
+async def get_status(call: Call) -> AnyReply:
+    """How far the audit log reaches: segments, what is gone, the last outside time.
+
+    Disk, archive and time stamp authority are told to who may see the records of all tenants.
+    """
+    _check_feature_level(call)
+    status = await call.call_leader(GetAuditStatus(_visible_tenant(call, call.query()) is None))
+    return Reply(msgspec.json.encode(status) + b"\n")
+
+
+@Route(
+    "GET /v1/audit/records/{number}/proof",
+    "proveAuditRecord",
+    Permission.AUDIT,
+    {200: "AuditProof"},
+    problems=(400, 404, 409, 503),
+    is_audited=True,
+)
+async def prove(call: Call) -> AnyReply:
+    """The proof that one record is in the log, which shows no other: `thaiyyal-node audit verify` checks it offline."""
+    _check_feature_level(call)
+    number = call.parameters["number"]
+    if not (number.isascii() and number.isdigit() and len(number) < 19):
+        raise ApiError("not_found", f"there is no record {number[:100]!r}: records have numbers, from 1")
+    return Reply(
+        await call.call_leader(ProveAuditRecord(int(number), _visible_tenant(call, call.query()))) + b"\n"
+    )
+
+
+@Route(
+    "POST /v1/audit:seal",
+    "sealAudit",
+    Permission.CLUSTER_ADMIN,
+    {200: "AuditSegment"},
+    problems=(400, 409, 503),
+)
+async def finalize_segment(call: Call) -> AnyReply:
+    """End the open segment before its hour does, so that it is time-stamped and archived."""
+    call.query()
+    return Reply(msgspec.json.encode(await call.call_leader(FinalizeAuditSegment())) + b"\n")
+
+
+@Route(
+    "GET /v1/executions/{id}/history:export",
+    "exportHistory",
+    Permission.READ,
+    {200: ""},
+    tag="executions",
+    problems=(400, 404, 503),
+    content="application/x-ndjson",
+    resource=CHECKED_ON_LOOKUP,
+)
+async def export_history(call: Call) -> AnyReply:
+    """The history of an execution as chained lines of JSON, signed at both ends."""
+    call.query()
+    return await _stream_export(call, ExportHistory(await execution_id_of(call)))
+
+
+async def _stream_export(call: Call, export_query: ExportAudit | ExportHistory) -> AnyReply:
+    chunks = stream_export(call.call_leader, export_query)
+    first = await anext(chunks)  # an error is an answer of its own while nothing is sent
+    return StreamReply(_prepend(first, chunks), content_type="application/x-ndjson")
+
+
+async def _prepend(first: bytes, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield first
+    async for chunk in chunks:
+        yield chunk
+
+
+def _check_feature_level(call: Call) -> None:
+    """A leader of an earlier version does not know the question."""
+    if 1 < call.node.level() < LEVEL:
+        raise Conflict(f"this needs feature level {LEVEL} of the cluster: upgrade all of its nodes first")
+
+
+def _visible_tenant(call: Call, query: dict[str, str]) -> str | None:
+    """Whose records the caller may see, of those that it asks for."""
+    requested = query.get("tenant")
+    if call.caller.everywhere and permits(call.caller, Permission.AUDIT):  # not by a role in this tenant
+        return requested
+    if requested not in (None, call.caller.tenant):
+        raise ApiError("not_found", f"there is no tenant {requested[:100]!r} that you may see the records of")
+    return call.caller.tenant
+
+
+def _or_null(fields: dict[str, Json]) -> Json:
+    return {"oneOf": [object_of(fields), {"type": "null"}]}
+
+
+_PROBLEM: Final = {**TEXT_OR_NULL, "description": "Why it has failed the last time that it was tried."}
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "AuditStatus": object_of(
+        {
+            "records": {**COUNT, "description": "The number of the newest."},
+            "segments": COUNT,
+            "sealed": {**COUNT, "description": "The number of the last record that is in a segment."},
+            "gone": {
+                "type": "array",
+                "items": {"type": "array", "items": COUNT},
+                "description": "First and last number of the records that nobody has any more.",
+            },
+            "outside_time": {
+                "type": ["integer", "null"],
+                "description": "Of the last time stamp, in milliseconds since 1970.",
+            },
+            "outside_record": {**COUNT, "description": "It covers the records up to this one."},
+            "disk": _or_null(
+                {
+                    "bytes": {**COUNT, "description": "Of segments on the leader's disk."},
+                    "bytes_max": COUNT,
+                    "unarchived_bytes": COUNT,
+                    "reaches_s": {
+                        "type": ["number", "null"],
+                        "description": "How long `bytes_max` last at the rate of the last day.",
+                    },
+                    "keep_s": {"type": "number"},
+                    "lost_at": {
+                        "type": ["integer", "null"],
+                        "description": "When records were last lost before their time.",
+                    },
+                    "problem": _PROBLEM,
+                }
+            ),
+            "archive": _or_null(
+                {
+                    "address": TEXT,
+                    "segments": COUNT,
+                    "behind": {**COUNT, "description": "Sealed records that it does not have yet."},
+                    "problem": _PROBLEM,
+                }
+            ),
+            "stamps": _or_null(
+                {
+                    "address": TEXT,
+                    "behind": {**COUNT, "description": "Segments since the last stamp."},
+                    "problem": _PROBLEM,
+                }
+            ),
+        }
+    ),
+    "AuditSegment": object_of(
+        dict.fromkeys(("format", "previous", "hash", "root"), TEXT)
+        | dict.fromkeys(("number", "first", "last", "since", "until"), COUNT)
+    ),
+    "AuditProof": object_of(
+        {
+            "format": {**TEXT, "description": "docs/audit-format.md explains all fields."},
+            "record": TEXT,
+            "path": {"type": "array", "items": TEXT},
+            "segment": ref("AuditSegment"),
+            "seal": {"type": "object"},
+            "stamp": TEXT_OR_NULL,
+            "authorities": {"type": "array", "items": {"type": "object"}},
+        }
+    ),
+    "AuditPage": object_of(
+        {
+            "records": {"type": "array", "items": ref("AuditRecord")},
+            "cursor": {**TEXT_OR_NULL, "description": "There may be one after a page with few records."},
+        }
+    ),
+    "AuditRecord": object_of(
+        {
+            "number": {**COUNT, "description": "Its place in the log, without gaps."},
+            "at": {**COUNT, "description": "Cluster time in milliseconds since 1970."},
+            "tenant": {"type": "string", "description": "Empty for what belongs to the cluster."},
+            "who": TEXT,
+            "action": {"type": "string", "description": "An operationId of this document."},
+            "target": TEXT,
+            "about": TEXT,
+            "outcome": {
+                "type": "string",
+                "description": "`done` or missing when it was done; `repeated`, or a problem's code.",
+            },
+            "how": TEXT,
+            "role": TEXT,
+            "from": TEXT,
+            "request": {"type": "string", "description": "The X-Request-Id of its answer."},
+            "node": {"type": "string", "description": "Who refused it."},
+            "count": {**COUNT, "description": "So many equal calls."},
+            "salt": TEXT,
+            "receipt": {**TEXT, "description": "Of an erasure: the signed document, as JSON."},
+        },
+        optional=(
+            "target",
+            "about",
+            "outcome",
+            "how",
+            "role",
+            "from",
+            "request",
+            "node",
+            "count",
+            "salt",
+            "receipt",
+        ),
+    ),
+}

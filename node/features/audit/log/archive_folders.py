@@ -1,0 +1,99 @@
+"""The folders of archives, as the loop uses them: their files are read and written in threads of their own."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from io import BytesIO
+from typing import BinaryIO, Final, TypeVar
+
+from node.coordinator.audit_log.segment_copy import read_timeout_s
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.errors import Unavailable
+from node.features.audit.log.archive_stores import ArchiveStore, open_archive_store
+
+T = TypeVar("T")
+
+_THREADS: Final = 16
+_WRITE_TIMEOUT_S: Final = 900.0  # a whole segment at half a megabit a second
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveFolder:
+    """That of one cluster in an archive. A `Source`. Its methods raise Unavailable."""
+
+    address: str
+    cluster: str
+    store: ArchiveStore
+    threads: ThreadPoolExecutor
+
+    @property
+    def where(self) -> str:
+        """See Source."""
+        return "the archive"
+
+    def name_of(self, segment: AuditSegment, end: str) -> str:
+        """In the archive."""
+        return f"{self.cluster}/segments/{segment.name}{end}"
+
+    async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
+        """See Source."""
+        return await self._run(
+            lambda: self.store.read(self.name_of(segment, end), start, size), read_timeout_s(size)
+        )
+
+    async def put(self, name: str, source: bytes | BinaryIO) -> bool:
+        """See Shelf."""
+        file = BytesIO(source) if isinstance(source, bytes) else source
+        return await self._run(lambda: self.store.put(name, file), _WRITE_TIMEOUT_S)
+
+    async def _run(self, work: Callable[[], T], wait_s: float) -> T:
+        running = asyncio.get_running_loop().run_in_executor(self.threads, work)
+        try:
+            done, _ = await asyncio.wait([running], timeout=wait_s)
+        finally:
+            running.cancel()
+        if not done:
+            raise Unavailable(f"there was no answer within {wait_s:.0f} s")
+        try:
+            return running.result()
+        except OSError as error:
+            raise Unavailable(
+                f"{error.filename}: {error.strerror}" if error.filename else str(error)
+            ) from None
+
+
+@dataclass(frozen=True, slots=True)
+class BestEffortArchiveSource:
+    """A folder that is not known to have a segment: when it cannot be asked, nothing waits for it."""
+
+    folder: ArchiveFolder
+    where = "an archive"
+
+    async def piece(self, segment: AuditSegment, end: str, start: int, size: int) -> bytes | None:
+        """See Source."""
+        try:
+            return await self.folder.piece(segment, end, start, size)
+        except Unavailable:
+            return None
+
+
+class ArchivePool:
+    """Owner of the threads: a store that hangs holds no others."""
+
+    def __init__(self, lock_s: float) -> None:
+        self._lock_s = lock_s
+        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="audit-archive")
+        self._stores: dict[str, ArchiveStore] = {}
+
+    def folder(self, address: str, cluster: str) -> ArchiveFolder:
+        """Nothing is asked yet."""
+        if address not in self._stores:
+            self._stores[address] = open_archive_store(address, lock_s=self._lock_s)
+        return ArchiveFolder(address, cluster, self._stores[address], self._threads)
+
+    def close(self) -> None:
+        """What is under way is not waited for: an object is whole, or not there."""
+        self._threads.shutdown(wait=False, cancel_futures=True)

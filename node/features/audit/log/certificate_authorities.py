@@ -1,0 +1,77 @@
+"""Who signs, and the cluster's CAs. When one is replaced, a voter that still has a certificate of the old one vouches
+for the new: so whoever was given the first CA can check all seals since."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import msgspec
+
+from node.coordinator.coordinator import Coordinator
+from node.errors import Unavailable
+from node.features.audit.log.archive_format import CHAIN_AUTHORITY, ArchivedAuthority
+from node.features.audit.log.state import AUTHORITIES, StoreAuthority
+from node.identity.authority import fingerprint, is_issued_by, read_certificate, split_certificates
+from node.identity.chain_signatures import SignedHead, signer_of
+from node.identity.identity import NodeIdentity
+from node.identity.manager import IdentityManager
+
+
+def sign_chain_head(leader: Coordinator, chain: str, number: int, hash: bytes) -> SignedHead:
+    """With this node's key. Raises Unavailable."""
+    if leader.signer is None:
+        raise Unavailable("this node has no key to sign with")
+    try:
+        signer = leader.signer()
+    except ValueError as error:
+        raise Unavailable(f"nothing can be signed with the key of this node: {error}") from error
+    return signer.sign(chain, number, hash, wall=leader.clock.wall())
+
+
+class CertificateAuthorityTracker:
+    """Those that this voter has seen."""
+
+    def __init__(self, coordinator: Coordinator, identity_manager: IdentityManager) -> None:
+        self._coordinator = coordinator
+        self._cluster = identity_manager.identity.cluster_id
+        self._seen: dict[str, ArchivedAuthority] = {}
+        self._on_identity_change(identity_manager.identity, identity_manager.identity)
+        identity_manager.add_listener(self._on_identity_change)
+
+    def _on_identity_change(self, before: NodeIdentity, current: NodeIdentity) -> None:
+        with suppress(ValueError):  # a key that cannot sign, which `seal_of` says
+            signer, wall = signer_of(before), self._coordinator.clock.wall()
+            own = _issuer_of(before)
+            self._seen.setdefault(fingerprint(own).hex(), ArchivedAuthority(own.decode(), None))
+            for other in (
+                _issuer_of(current),
+                *(() if current.is_external else (current.ca_cert, *current.also_trusted)),
+            ):
+                name = fingerprint(other).hex()
+                vouched = signer.sign(CHAIN_AUTHORITY, 0, bytes.fromhex(name), wall=wall)
+                self._seen.setdefault(name, ArchivedAuthority(other.decode(), vouched))
+
+    def is_due(self) -> bool:
+        """Does it know of a change that the cluster does not?"""
+        return len(self._seen) > 1 and bool(self._unreplicated())
+
+    def _unreplicated(self) -> list[str]:
+        known = AUTHORITIES.of(self._coordinator.state)
+        return [name for name in self._seen if (self._cluster, name) not in known]
+
+    async def files(self) -> dict[str, bytes]:
+        """Of all, by fingerprint, once the cluster knows those seen here. At the leader."""
+        for name in self._unreplicated():
+            text = msgspec.json.encode(self._seen[name])
+            await self._coordinator.propose(StoreAuthority(self._cluster, name, text), size=len(text))
+        known = AUTHORITIES.of(self._coordinator.state)
+        return {name: row.text for (cluster, name), row in sorted(known.items()) if cluster == self._cluster}
+
+
+def _issuer_of(identity: NodeIdentity) -> bytes:
+    """The certificate that has signed the node's. Raises ValueError."""
+    own = read_certificate(identity.node_cert)
+    for each in split_certificates(b"\n".join([identity.chain, identity.ca_cert, *identity.also_trusted])):
+        if is_issued_by(own, each):
+            return each
+    raise ValueError("no CA that is trusted has signed the node's certificate")

@@ -1,0 +1,275 @@
+"""What every voter does with the segments that the leader has cut: it packs them from its own rows, or copies them, and
+lets go of what it has no room or time for."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shutil
+from collections.abc import AsyncIterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.coordinator.audit_log.finalized_segments import SegmentLost
+from node.coordinator.audit_log.index import BLOCK_RECORDS, STAMP, SegmentDamaged
+from node.coordinator.audit_log.segment_copy import SegmentCopy
+from node.coordinator.audit_log.segment_writer import write_segment
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_segments import BEFORE_ALL, AuditSegment
+from node.coordinator.state.store.audit import ChainPosition
+from node.errors import Conflict, ThaiyyalError, Unavailable
+from node.features.audit.log.archive_format import build_statement
+from node.features.audit.log.retention import (
+    FETCHED_SHARE,
+    SegmentDiskBudget,
+    compute_disk_budget,
+    select_retained,
+)
+from node.features.audit.log.state import STAMPS
+from node.features.audit.log.timestamps.rfc3161 import STAMP_BYTES_MAX, TimestampInvalid
+from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
+
+log = logging.getLogger(__name__)
+
+_PLAN_INTERVAL_S: Final = 60.0
+"""Between looks at ages and free space, when no segment has changed."""
+_COPY_S: Final = 5.0
+"""Of copying at a stretch: then new segments are packed first."""
+_SLICE: Final = 1_000
+
+
+class LocalSegmentManager:
+    """Of one voter."""
+
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._coordinator = coordinator
+        self._log = coordinator.audit_log
+        self._files = coordinator.audit_log.files
+        self.unpackable: set[int] = set()
+        """Segments that the rows here do not give."""
+        self.unobtainable: set[int] = set()
+        """Those that it would keep, and nobody could give it."""
+        self.budget = SegmentDiskBudget(*[coordinator.settings.audit_disk_bytes] * 2)
+        self.retained: list[AuditSegment] = []
+        self._missing: list[AuditSegment] = []
+        self._unstamped: set[int] = set()  # nobody had their stamps
+        self._released = -1  # the start of history.db
+        self._newest_planned = 0
+        self._complete_table: object = None  # the table that was planned for when history.db had no gap
+        self._planned: tuple[object, float] = None, 0.0
+
+    def is_complete(self) -> bool:
+        """Has it what it would keep of that which no archive has?"""
+        if not self._log.segments:
+            return True
+        return self._complete_table is self._log.segments and not any(
+            not each.archive and each.number not in self.unobtainable and each.last <= self._released
+            for each in self._missing
+        )
+
+    def _version(self) -> object:
+        segments = self._log.segments
+        return id(segments), segments.revision, len(self._files.damaged)
+
+    def is_due(self) -> bool:
+        """Is there anything to do?"""
+        version, at = self._planned
+        if not self._log.segments:
+            return False
+        is_behind = self._released < self._log.segments.newest.last
+        is_old = self._coordinator.clock.monotonic() > at + _PLAN_INTERVAL_S
+        lacks = any(each.number not in self.unobtainable for each in self._missing)
+        return (
+            self._complete_table is not self._log.segments
+            or is_behind
+            or is_old
+            or lacks
+            or version != self._version()
+        )
+
+    async def step(self) -> None:
+        """Raises ThaiyyalError, OSError, sqlite3.Error."""
+        whole = self._log.segments if self._coordinator.stores.is_complete else None
+        self._released = (await self._log.start()).number
+        await self._plan()
+        self._complete_table = whole
+        await self._write_stamps()
+        await self._pack_local_rows()
+        await self._copy()
+
+    # ---- what is kept -----------------------------------------------------------------------------------------
+
+    async def _plan(self) -> None:
+        version, now = self._version(), self._coordinator.clock.monotonic()
+        if version == self._planned[0] and now <= self._planned[1] + _PLAN_INTERVAL_S:
+            return
+        if now > self._planned[1] + _PLAN_INTERVAL_S:
+            self.unobtainable.clear()
+        settings, files = self._coordinator.settings, self._files
+        disk = await asyncio.to_thread(shutil.disk_usage, files.folder.parent)
+        self.budget = compute_disk_budget(
+            settings.audit_disk_bytes, used=files.size, free=disk.free, total=disk.total
+        )
+        known = await self._newest_first()
+        has_archive = bool(settings.audit_archive)
+        self.retained = select_retained(
+            known, self.budget, self._log.is_past_retention, has_archive=has_archive
+        )
+        fetched = select_retained(
+            known, self.budget.scaled(FETCHED_SHARE), self._log.is_past_retention, has_archive=has_archive
+        )
+        self._missing = [each for each in fetched if each.digest and not self._is_stored(each)]
+        self._planned = version, now
+        # A file with a later number is of a cut that is under way, or that a replica behind its disk learns of soon.
+        newest, names = known[0].number, {each.name for each in self.retained}
+        self._newest_planned = newest
+        await files.remove(sorted(name for name in files.names() - names if int(name[:10]) <= newest))
+
+    async def _newest_first(self) -> list[AuditSegment]:
+        """As far back as one could be kept."""
+        segments, found = self._log.segments, []
+        restored = segments.gone.intersection(int(name[:10]) for name in self._files.names())
+        remaining_bytes, oldest = (
+            self.budget.all,
+            min(segments.unarchived | restored, default=segments.newest.number),
+        )
+        for number in reversed(segments.numbers):
+            segment = segments.get(number)
+            if segment is None or (
+                number < oldest and (remaining_bytes < 0 or self._log.is_past_retention(segment))
+            ):
+                break
+            if number in restored:  # its files were put back
+                segment = replace(segment, is_gone=False)
+            found.append(segment)
+            remaining_bytes -= 0 if segment.is_gone else segment.size
+            if len(found) % _SLICE == 0:
+                await asyncio.sleep(0)
+        return found
+
+    def _is_stored(self, segment: AuditSegment) -> bool:
+        has_stamp = not segment.stamped or self._files.has_stamp(segment) or segment.number in self._unstamped
+        return self._files.has(segment) and has_stamp
+
+    async def _write_stamps(self) -> None:
+        stamps = dict(STAMPS.of(self._coordinator.state))
+        for segment in self.retained:
+            if segment.number in stamps and not self._files.has_stamp(segment):
+                await self._files.store_stamp(segment, stamps[segment.number].answer)
+
+    # ---- from the own rows ------------------------------------------------------------------------------------
+
+    async def _pack_local_rows(self) -> None:
+        """Rows go only when their segment is on the disk, or is not to be, or they do not give it."""
+        stores = self._coordinator.stores
+        if not stores.is_complete or self._released >= self._log.segments.newest.last:
+            return
+        wanted = {each.number for each in self.retained}
+        _, written = await stores.read_history(lambda reader: reader.audit_bounds())
+        if written < self._log.segments.newest.last:
+            await self._log.head(is_patient=True)
+        while (segment := self._log.segments.find_by_record(self._released + 1)) is not None:
+            if segment.number > self._newest_planned:
+                return
+            if (
+                segment.number in wanted
+                and segment.digest
+                and self._released < segment.first
+                and not self._files.has(segment)
+            ):
+                await self._pack(segment)
+            while not await stores.release_audit(ChainPosition(segment.last, segment.hash)):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)  # flushes go first
+            before, self._released = self._released, (await self._log.start()).number
+            if self._released == before:
+                return  # a backup is being made
+
+    async def _pack(self, segment: AuditSegment) -> None:
+        before = replace(BEFORE_ALL, number=segment.number - 1, last=segment.first - 1, hash=segment.previous)
+        try:
+            rows = read_record_blocks(self._coordinator, before.last, segment.last)
+            async with write_segment(self._files, before, segment.count, rows) as made:
+                if (made.hash, made.root, made.digest) != (segment.hash, segment.root, segment.digest):
+                    raise SegmentDamaged("they give another segment than the leader has cut")
+        except AuditRowsTruncated:
+            self.unpackable.add(segment.number)
+        except (SegmentDamaged, Conflict) as error:
+            self.unpackable.add(segment.number)
+            log.error(
+                "records in history.db were changed or damaged; their segment is copied from another voter",
+                extra={"event": "audit.changed_on_disk", "segment": segment.number, "what": str(error)},
+            )
+
+    # ---- from others ------------------------------------------------------------------------------------------
+
+    async def _copy(self) -> None:
+        end_at, failure = self._coordinator.clock.monotonic() + _COPY_S, None
+        for segment in self._missing:
+            if segment.number in self.unobtainable or segment.last > self._released:
+                continue
+            try:
+                if not self._files.has(segment):
+                    await self._log.finalized.use(segment, self._store_copy, here=False)
+                if not self._is_stored(segment):
+                    await self._copy_stamp(segment)
+            except SegmentLost:
+                self.unobtainable.add(segment.number)
+            except ThaiyyalError as error:
+                failure = error
+            if self._coordinator.clock.monotonic() > end_at:
+                break
+        self._missing = [each for each in self._missing if not self._is_stored(each)]
+        if failure is not None:
+            raise failure
+
+    async def _store_copy(self, copy: SegmentCopy) -> None:
+        with self._files.drafts() as drafts:
+            await copy.check(drafts, bytes_per_s=self._coordinator.settings.history_copy_bytes_per_s_max)
+            await self._files.store(copy.segment, drafts)
+
+    async def _copy_stamp(self, segment: AuditSegment) -> None:
+        stamp = await load_timestamp(self._coordinator, segment)
+        if stamp is None:
+            self._unstamped.add(segment.number)
+        else:
+            await self._files.store_stamp(segment, stamp)
+
+
+class AuditRowsTruncated(Unavailable):
+    """Retention has taken rows while they were packed."""
+
+
+async def read_record_blocks(coordinator: Coordinator, after: int, last: int) -> AsyncIterator[list[bytes]]:
+    """Texts in history.db, a block at a time. Raises CutOff, Conflict."""
+    for at in range(after, last, BLOCK_RECORDS):
+        found = await coordinator.audit_log.read_rows(at, last)
+        if found.start.number != at:
+            raise AuditRowsTruncated("old records were cut off while they were packed")
+        if len(found.texts) != min(BLOCK_RECORDS, last - at):
+            raise SegmentDamaged(f"records behind {found.end.number} are missing")
+        yield found.texts
+
+
+async def load_timestamp(coordinator: Coordinator, segment: AuditSegment) -> bytes | None:
+    """From whoever has it. None: nobody. Raises Unavailable when somebody who may have it cannot be asked."""
+    if (stamp := STAMPS.of(coordinator.state).get(segment.number)) is not None:
+        return stamp.answer
+    audit, trouble = coordinator.audit_log, ""
+    for source in (audit.files, *audit.finalized.other_sources(segment)) if segment.stamped else ():
+        try:
+            if found := await source.piece(segment, STAMP, 0, STAMP_BYTES_MAX):
+                verify_timestamp(found, build_statement(segment).digest(), ())
+                return found
+        except TimestampInvalid as error:
+            extra = {
+                "event": "audit.changed_on_disk",
+                "segment": segment.number,
+                "what": f"{source.where}: {error}",
+            }
+            log.error("a time stamp of the audit log was changed or damaged", extra=extra)
+        except (ThaiyyalError, OSError):
+            trouble = f"{source.where} cannot be asked"
+    if trouble:
+        raise Unavailable(f"the time stamp of segment {segment.number} cannot be read: {trouble}")
+    return None

@@ -1,0 +1,224 @@
+"""All that a voter does for the audit log in the background. Each chore runs once at a time, and none waits for
+another; one that fails is tried again, and says why."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sqlite3
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+from urllib.parse import urlsplit
+from weakref import WeakKeyDictionary
+
+from node.beat import until_beat
+from node.caller import Caller
+from node.cluster.background import NodeContext
+from node.coordinator.audit_log.segment_copy import SegmentSource
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.errors import NotLeader, ThaiyyalError, Unavailable
+from node.features.audit.log.archive_folders import ArchivePool, BestEffortArchiveSource
+from node.features.audit.log.archiver import SegmentArchiver
+from node.features.audit.log.certificate_authorities import CertificateAuthorityTracker
+from node.features.audit.log.local_segments import LocalSegmentManager
+from node.features.audit.log.segment_finalizer import SegmentFinalizer
+from node.features.audit.log.segment_transfer import (
+    SEGMENT_RANGE_METHOD,
+    VoterSegmentSource,
+    serve_segment_range,
+)
+from node.features.audit.log.state import (
+    ARCHIVES,
+    EXTERNAL_SERVICES,
+    LEVEL,
+    ExternalAuditService,
+    ExternalServiceStatus,
+    RecordExternalServiceStatus,
+)
+from node.features.audit.log.timestamps.timestamper import SegmentTimestamper
+
+log = logging.getLogger(__name__)
+
+RETRY_S_MAX: Final = 30.0
+FAILS_AFTER_S: Final = 60.0
+"""What has failed for so long is worth a record."""
+_FINALIZE_POLL_S: Final = 0.05
+
+_by_coordinator: Final[WeakKeyDictionary[Coordinator, AuditMaintenance]] = WeakKeyDictionary()
+
+
+@dataclass(slots=True)
+class AuditMaintenanceJob:
+    """`problem`: why it failed the last time; "" if it did not."""
+
+    is_due: Callable[[], bool]
+    work: Callable[[], Awaitable[Any]]
+    is_leader_only: bool = True
+    is_running: bool = False
+    has_succeeded: bool = False
+    problem: str = ""
+    failures: int = 0
+    failing_since: float = 0.0
+    next_at: float = 0.0
+
+
+def get_audit_maintenance(leader: Coordinator) -> AuditMaintenance:
+    """That of its node. Raises Unavailable."""
+    if leader not in _by_coordinator:
+        raise Unavailable("this node is starting or stopping")
+    return _by_coordinator[leader]
+
+
+class AuditMaintenance:
+    """Of one voter."""
+
+    def __init__(self, node: NodeContext, coordinator: Coordinator) -> None:
+        self._node = node
+        self.coordinator = coordinator
+        settings = coordinator.settings
+        self._node_caller = Caller(f"node:{node.node_id}", CLUSTER, "", "node")
+        self._archives = ArchivePool(lock_s=settings.audit_keep_s)
+        self._wake = asyncio.Event()
+        self.disk = LocalSegmentManager(coordinator)
+        self.finalizer = SegmentFinalizer(coordinator, self.disk, self._node_caller)
+        self.authorities = CertificateAuthorityTracker(coordinator, node.identity_manager)
+        self.addresses: dict[ExternalAuditService, str] = {
+            "Archive": settings.audit_archive,
+            "Stamps": _redact_url(settings.audit_tsa),
+        }
+        self.jobs = {
+            "disk": AuditMaintenanceJob(self.disk.is_due, self.disk.step, is_leader_only=False),
+            "cutting": AuditMaintenanceJob(self.finalizer.is_due, self.finalizer.step),
+            "losses": AuditMaintenanceJob(self.finalizer.is_loss_check_due, self.finalizer.drop_lost),
+            "authorities": AuditMaintenanceJob(self.authorities.is_due, self.authorities.files),
+            "news": AuditMaintenanceJob(lambda: bool(self._status_changes()), self._record_status_changes),
+        }
+        self.archiver: SegmentArchiver | None = None
+        self.timestamper: SegmentTimestamper | None = None
+        if settings.audit_archive:
+            folder = self._archives.folder(settings.audit_archive, node.cluster_id)
+            self.archiver = SegmentArchiver(coordinator, folder, self.authorities)
+            self.jobs["Archive"] = AuditMaintenanceJob(self.archiver.is_due, self.archiver.step)
+        if settings.audit_tsa:
+            self.timestamper = SegmentTimestamper(coordinator, settings.audit_tsa)
+            self.jobs["Stamps"] = AuditMaintenanceJob(self.timestamper.is_due, self.timestamper.step)
+        node.calls.serve_stream(
+            SEGMENT_RANGE_METHOD, partial(serve_segment_range, coordinator, self.disk.unpackable)
+        )
+        coordinator.audit_log.finalized.other_sources = self._remote_sources
+        coordinator.segments_complete = self.disk.is_complete
+        _by_coordinator[coordinator] = self
+
+    def close(self) -> None:
+        """After `run` has ended."""
+        _by_coordinator.pop(self.coordinator, None)
+        self._archives.close()
+
+    def _remote_sources(self, segment: AuditSegment) -> list[SegmentSource]:
+        """The archive that has it comes first: a voter may be away, and has mostly let go of the same segments. Any
+        other may have it too, as that of the cluster which this one was restored from."""
+        node, archives = self._node, ARCHIVES.of(self.coordinator.state)
+        found: list[SegmentSource] = [
+            VoterSegmentSource(node.calls, id) for id in sorted(node.voters() - {node.node_id})
+        ]
+        for number, each in reversed(archives.items()):
+            folder = self._archives.folder(each.address, each.cluster)
+            if number == segment.archive:
+                found.insert(0, folder)
+            elif self.archiver is None or folder != self.archiver.folder or each.written >= segment.number:
+                found.append(BestEffortArchiveSource(folder))
+        if self.archiver is not None and segment.number > self.archiver.progress.written:
+            found.append(BestEffortArchiveSource(self.archiver.folder))
+        return found
+
+    async def finalize_open_segment(self) -> AuditSegment:
+        """End the open segment whatever it has; the one with its last record. Raises Unavailable, NotLeader."""
+        coordinator, job = self.coordinator, self.jobs["cutting"]
+        self.finalizer.requested_up_to = up_to = coordinator.state.audit.number
+        job.next_at, failures = 0.0, job.failures
+        while (segment := coordinator.audit_log.segments.find_by_record(up_to)) is None:
+            if not coordinator.is_leading:
+                raise NotLeader("this node does not lead any more")
+            if job.failures > failures or not coordinator.history_complete:
+                reason = job.problem or "this node copies the audit log from another one"
+                raise Unavailable(f"the segment cannot be ended: {reason}; it is tried again by itself")
+            self._wake.set()
+            await asyncio.sleep(_FINALIZE_POLL_S)
+        self._wake.set()
+        return segment
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        coordinator = self.coordinator
+        async with asyncio.TaskGroup() as running:
+            while True:
+                await until_beat(unless=self._wake)
+                self._wake.clear()
+                if coordinator.cluster_level() < LEVEL:
+                    continue
+                now = coordinator.clock.monotonic()
+                for name, job in self.jobs.items():
+                    if job.is_running or now < job.next_at:
+                        continue
+                    if job.is_leader_only and not coordinator.is_leading:
+                        job.problem, job.has_succeeded = "", False
+                    elif job.problem or job.is_due():
+                        job.is_running = True
+                        running.create_task(self._run_job(name, job), name=f"audit.{name}")
+
+    async def _run_job(self, name: str, job: AuditMaintenanceJob) -> None:
+        try:
+            await job.work()
+        except NotLeader:
+            pass
+        except Exception as error:  # the cluster's work is not stopped for a fault in this
+            now = self.coordinator.clock.monotonic()
+            if not job.problem:
+                job.failing_since = now
+                log.warning(
+                    "work for the audit log has failed; it will be tried again",
+                    extra={"event": "audit.failed", "work": name.lower(), "error": str(error)},
+                    exc_info=not isinstance(error, ThaiyyalError | OSError | sqlite3.Error),
+                )
+            job.failures += 1
+            job.problem = str(error) or type(error).__name__
+            job.next_at = now + min(RETRY_S_MAX, 0.5 + (now - job.failing_since) / 2)
+        else:
+            job.problem, job.has_succeeded = "", True
+        finally:
+            job.is_running = False
+
+    def _status_changes(self) -> list[RecordExternalServiceStatus]:
+        """What the log does not say yet of archive and time stamps."""
+        known, now = EXTERNAL_SERVICES.of(self.coordinator.state), self.coordinator.clock.monotonic()
+        changes = []
+        for service, address in self.addresses.items():
+            recorded, job = known.get(service, ExternalServiceStatus()), self.jobs.get(service)
+            if recorded.address != address:
+                event = (
+                    RecordExternalServiceStatus(service, "stop", recorded.address)
+                    if recorded.address
+                    else None
+                )
+                changes.append(event or RecordExternalServiceStatus(service, "start", address))
+            elif job is None:
+                continue
+            elif recorded.fails and job.has_succeeded and not job.problem:
+                changes.append(RecordExternalServiceStatus(service, "resume", address))
+            elif not recorded.fails and job.problem and now >= job.failing_since + FAILS_AFTER_S:
+                changes.append(RecordExternalServiceStatus(service, "fail", address))
+        return changes
+
+    async def _record_status_changes(self) -> None:
+        while changes := self._status_changes():
+            await self.coordinator.propose(changes[0], caller=self._node_caller)
+
+
+def _redact_url(address: str) -> str:
+    """Without what may be a secret."""
+    parts = urlsplit(address)
+    return address and f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"

@@ -1,0 +1,282 @@
+"""The audit log: lists, signed exports, proofs, and what nodes tell of calls that left no command.
+
+Nothing is signed that was changed on a disk: an export is followed to what the replicated state knows of the chain, and
+the history of an execution is compared with that of another voter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+
+from node.caller import Caller
+from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
+from node.coordinator.audit_log.corruption import report_corruption
+from node.coordinator.audit_log.record_filter import AuditRecordFilter
+from node.coordinator.engine import ExecutionEvent
+from node.coordinator.run import commands as c
+from node.coordinator.state.audit.audit_chain import START, digest, link
+from node.coordinator.state.audit.audit_records import CLUSTER, ReportedCall, record_of
+from node.coordinator.state.executions.journal import expand
+from node.coordinator.state.state import Execution, decode_execution
+from node.coordinator.state.store.history_copy import decode_record
+from node.errors import Conflict, ThaiyyalError, Unavailable
+from node.features.audit.log.archive_format import SegmentStatement, build_statement
+from node.features.audit.log.certificate_authorities import sign_chain_head
+from node.features.audit.log.maintenance import get_audit_maintenance
+from node.features.audit.log.proofs import build_inclusion_proof
+from node.features.audit.log.state import LEVEL, RecordFinalizeRequest
+from node.features.audit.log.status import AuditStatus, build_audit_status
+from node.features.audit.log.verification.export_verifier import record_line, seal_line, withheld_line
+from node.identity.chain_signatures import AUDIT
+from node.values.classified_format import mask_classified_text, may_contain_classified
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+NEWEST: Final = (1 << 63) - 1
+_SLICE: Final = 512
+_EXPORT_EVENTS: Final = 1_000
+_CALL_BYTES: Final = 1_000
+
+_encode_event: Final = msgspec.json.Encoder().encode
+
+
+class AuditFilter(Struct, frozen=True, array_like=True, kw_only=True):
+    """Which records; an empty text means any. `tenant` None: of all tenants, and what belongs to none."""
+
+    tenant: str | None
+    who: str = ""
+    """A part of the subject."""
+    action: str = ""
+    target: str = ""
+    refused: bool = False
+    since: float = 0.0
+    until: float = 0.0
+    """0: no end."""
+
+    def to_reader_filter(self) -> AuditRecordFilter:
+        """For the reader of the log."""
+        return AuditRecordFilter(
+            tenant=self.tenant,
+            who=self.who,
+            actions=frozenset([self.action] if self.action else []),
+            target=self.target,
+            refused=self.refused,
+            since_ms=self.since * 1000,
+            until_ms=self.until * 1000,
+        )
+
+
+class AuditPage(Struct, frozen=True, array_like=True):
+    """Canonical texts, newest first. `cursor`: where to go on; there may be one after a page with few records."""
+
+    records: list[Plain]
+    cursor: int | None
+
+
+class AuditExportChunk(Struct, frozen=True, array_like=True):
+    """Some lines of an export (verify.py). `next` asks for what follows; None: this was the end."""
+
+    lines: Plain
+    next: ExportAudit | ExportHistory | None
+
+
+class ListAudit(Query[AuditPage], frozen=True, tag=1):
+    """Records below number `below`."""
+
+    method = "engine.audit"
+    asked_by = "any node"
+    filter: AuditFilter
+    below: int = NEWEST
+    limit: int = 50
+
+    async def execute(self, leader: Coordinator) -> AuditPage:
+        await leader.audit_log.head()
+        return AuditPage(
+            *await leader.audit_log.newest(self.filter.to_reader_filter(), below=self.below, limit=self.limit)
+        )
+
+
+class ExportAudit(Query[AuditExportChunk], frozen=True, tag=2):
+    """`after` -1: the first piece. `up_to` 0: as far as there is. Only the times of the filter count, and its tenant:
+    of others' records the hashes are told."""
+
+    method = "engine.audit"
+    asked_by = "any node"
+    filter: AuditFilter
+    after: int = -1
+    up_to: int = 0
+
+    async def execute(self, leader: Coordinator) -> AuditExportChunk:
+        log, audit_filter, after, up_to = leader.audit_log, self.filter, self.after, self.up_to
+        await log.head()
+        if not leader.history_complete:
+            raise Unavailable("this node copies the audit log from another one; ask again in a moment")
+        if after < 0:
+            after, up_to = await log.between(audit_filter.since * 1000, audit_filter.until * 1000)
+        found = await log.read(after, up_to)
+        lines: list[bytes] = []
+        if self.after < 0:
+            await _check_no_gaps(leader, found.start.number, up_to)
+            lines.append(_signed_head_line(leader, AUDIT, found.start.number, found.start.hash))
+        elif found.start.number != after:
+            raise Unavailable("old records were cut off while they were exported; export again")
+        await log.check(found)
+        hash = found.start.hash
+        for at, text in enumerate(found.texts, start=1):
+            hash = link(hash, digest(text))
+            is_visible = audit_filter.tenant is None or audit_filter.tenant == record_of(text).tenant
+            lines.append(record_line(text, hash) if is_visible else withheld_line(digest(text), hash))
+            if at % _SLICE == 0:
+                await asyncio.sleep(0)
+        if found.texts and found.end.number < up_to:
+            return AuditExportChunk(b"".join(lines), ExportAudit(audit_filter, found.end.number, up_to))
+        await log.verify_chain_from(found.end)
+        lines.append(_signed_head_line(leader, AUDIT, found.end.number, hash))
+        return AuditExportChunk(b"".join(lines), None)
+
+
+class ExportHistory(Query[AuditExportChunk], frozen=True, tag=3):
+    """The events of an execution, behind `after`, where their chain has this hash. Raises NotFound.
+
+    The chain is made here, from what is kept of the execution: it proves that nothing was changed since."""
+
+    method = "engine.audit"
+    asked_by = "any node"
+    execution_id: str
+    after: int = 0
+    hash: Plain = b""
+
+    async def execute(self, leader: Coordinator) -> AuditExportChunk:
+        x, plan = await leader.live_or_ended(self.execution_id)
+        if x.status and not self.after:
+            await _compare_with_other_voter(leader, x)
+        chain = f"execution:{x.id}"
+        number, hash = self.after, self.hash or START
+        lines = [_signed_head_line(leader, chain, 0, START)] if number == 0 else []
+        for event in expand(list(x.journal), plan):
+            if event.seq <= self.after:
+                continue
+            if event.seq > self.after + _EXPORT_EVENTS:
+                return AuditExportChunk(b"".join(lines), ExportHistory(x.id, number, hash))
+            text = _event_text(event)
+            number, hash = event.seq, link(hash, digest(text))
+            lines.append(record_line(text, hash))
+        return AuditExportChunk(b"".join([*lines, _signed_head_line(leader, chain, number, hash)]), None)
+
+
+class ProveAuditRecord(Query[Plain], frozen=True, tag=4):
+    """The proof of a record, as its JSON. `tenant` None: it may be of any."""
+
+    method = "engine.audit"
+    asked_by = "any node"
+    number: int
+    tenant: str | None
+
+    async def execute(self, leader: Coordinator) -> Plain:
+        leader.check_level(LEVEL)
+        return msgspec.json.encode(await build_inclusion_proof(leader, self.number, self.tenant))
+
+
+class GetAuditStatus(Query[AuditStatus], frozen=True, tag=5):
+    """`is_whole`: for who may see the records of all tenants."""
+
+    method = "engine.audit"
+    asked_by = "any node"
+    is_whole: bool
+
+    async def execute(self, leader: Coordinator) -> AuditStatus:
+        return await build_audit_status(get_audit_maintenance(leader), include_details=self.is_whole)
+
+
+class FinalizeAuditSegment(Mutation[SegmentStatement], frozen=True, tag=229):
+    """End the open segment. The record of this call is its last."""
+
+    asked_by = "any node"
+    feature_level = LEVEL
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> SegmentStatement:
+        await leader.propose(RecordFinalizeRequest())
+        return build_statement(await get_audit_maintenance(leader).finalize_open_segment())
+
+
+class RecordAuditCalls(Mutation[None], frozen=True, tag=80):
+    """Record calls that left no command. After an error of unknown outcome they may be there twice."""
+
+    asked_by = "any node"
+    node: str
+    calls: list[ReportedCall]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        node = Caller(f"node:{self.node}", CLUSTER, "", "node")
+        await leader.propose(
+            c.ReportCalls(self.node, self.calls), size=_CALL_BYTES * len(self.calls), caller=node
+        )
+
+
+async def stream_export(
+    call_leader: LeaderCaller, first: ExportAudit | ExportHistory
+) -> AsyncIterator[bytes]:
+    """Pieces of a signed export, oldest record first. Another leader may go on with it: all have the same chain."""
+    query: ExportAudit | ExportHistory | None = first
+    while query is not None:
+        chunk: AuditExportChunk = await call_leader(query)
+        yield chunk.lines
+        query = chunk.next
+
+
+# ---- at the leader ---------------------------------------------------------------------------------------------------
+
+
+def _signed_head_line(leader: Coordinator, chain: str, number: int, hash: bytes) -> bytes:
+    return seal_line(sign_chain_head(leader, chain, number, hash))
+
+
+async def _check_no_gaps(leader: Coordinator, after: int, up_to: int) -> None:
+    """An export is one chain. Raises Conflict."""
+    for first, last in await leader.audit_log.deleted_ranges():
+        if after < first <= up_to:
+            segment = leader.audit_log.segments.find_by_record(last)
+            ends = datetime.fromtimestamp((segment.until if segment else 0) // 1000 + 1, UTC)
+            raise Conflict(
+                f"records {first} to {last} are gone, and an export has no gap: export from {ends:%FT%TZ} on, or take "
+                "the archive, whose seals name what is missing"
+            )
+
+
+async def _compare_with_other_voter(leader: Coordinator, x: Execution) -> None:
+    """Has another voter the same history? If none can be asked, this one counts."""
+    if leader.fetch_record is None:
+        return
+    try:
+        found = await leader.fetch_record(x.id)
+    except ThaiyyalError:
+        return
+    other = decode_execution(decode_record(found)[0]) if found else x
+    if other.number == x.number and other.journal != x.journal:
+        raise report_corruption(f"another node has another history of execution {x.id}")
+
+
+def _event_text(event: ExecutionEvent) -> bytes:
+    """An event as a record of a chain: what has no value is left out. It is the same for all readers, and outlasts an
+    erasure: so it has masks."""
+    head = {"number": event.seq, "at": int(event.time * 1000), "type": event.type}
+    more = {"step": event.step, "path": event.path, "attempt": event.attempt, "detail": event.detail}
+    text = _encode_event(head | {name: value for name, value in more.items() if value})
+    return msgspec.json.encode(_masked(msgspec.json.decode(text))) if may_contain_classified(text) else text
+
+
+def _masked(found: object) -> object:
+    if isinstance(found, dict):
+        return {name: _masked(each) for name, each in found.items()}
+    if isinstance(found, list):
+        return list(map(_masked, found))
+    return mask_classified_text(found) if isinstance(found, str) else found

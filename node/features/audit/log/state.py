@@ -1,0 +1,218 @@
+"""What the cluster knows of its audit log beside the segments: archives, time stamps, its CAs, what is failing."""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_segments import SEGMENTS, AuditSegment, follows
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+
+LEVEL: Final = 9
+STORED_STAMPS_MAX: Final = 32
+"""The newest are in the state, so that none is lost with a leader; each voter makes files of them."""
+ARCHIVES_MAX: Final = 1_000
+
+ExternalAuditService = Literal["Archive", "Stamps"]
+
+
+class ArchiveProgress(Struct, array_like=True, frozen=True):
+    """The folder `cluster` at an address, and how far it is written. Of the cluster."""
+
+    address: str
+    cluster: str
+    written: int = 0  # the number of a segment
+    stamps_written: int = 0
+
+
+class ExternalServiceStatus(Struct, array_like=True, frozen=True):
+    """Where archive or time stamps go by the last word of a leader, and whether that fails. Of the cluster."""
+
+    address: str = ""
+    fails: bool = False
+
+
+class StoredAuthority(Struct, array_like=True, frozen=True):
+    """The file of a CA in an archive. Of the cluster."""
+
+    text: bytes
+
+
+class StoredTimestamp(Struct, array_like=True, frozen=True):
+    """What an authority has answered. Of the cluster."""
+
+    answer: bytes
+
+
+ARCHIVES: Final = Table(
+    "audit_archives", "number INTEGER, row BLOB", Rows[int, ArchiveProgress], home="cluster"
+)
+EXTERNAL_SERVICES: Final = Table(
+    "audit_outside", "outlet TEXT, row BLOB", Rows[str, ExternalServiceStatus], home="cluster"
+)
+STAMPS: Final = Table("audit_stamps", "segment INTEGER, row BLOB", Rows[int, StoredTimestamp], home="cluster")
+AUTHORITIES: Final = Table(
+    "audit_authorities",
+    "cluster TEXT, fingerprint TEXT, row BLOB",
+    Rows[tuple[str, str], StoredAuthority],
+    home="cluster",
+)
+
+
+def find_archive(
+    archives: Rows[int, ArchiveProgress], address: str, cluster: str
+) -> tuple[int, ArchiveProgress]:
+    """With its number; the next free one if nothing was written there."""
+    for number, each in archives.items():
+        if (each.address, each.cluster) == (address, cluster):
+            return number, each
+    return len(archives) + 1, ArchiveProgress(address, cluster)
+
+
+class AddFinalizedSegment(InternalCommand, frozen=True, tag=223):
+    """The leader has packed the oldest records of the open segment, or has found them gone."""
+
+    feature_level = LEVEL
+    segment: AuditSegment
+
+    def apply(self, context: ApplyContext) -> None:
+        segments, segment, head = SEGMENTS.of(context.state), self.segment, context.state.audit
+        is_known = segment.last < head.number or (segment.last, segment.hash) == (head.number, head.hash)
+        if not (follows(segments.newest, segment) and is_known):
+            raise Refusal("conflict", f"segment {segment.number} does not follow {segments.newest.number}")
+        segments.put(segment)
+
+
+class DropSegments(Command, frozen=True, tag=224):
+    """No voter has these any more, and no archive. `records`: "801-950", where that was before their time."""
+
+    feature_level = LEVEL
+    first: int
+    last: int
+    records: str
+
+    def apply(self, context: ApplyContext) -> None:
+        segments = SEGMENTS.of(context.state)
+        numbers = range(self.first, self.last + 1)
+        if not segments.unarchived.issuperset(numbers):
+            raise Refusal("conflict", f"of segments {self.first} to {self.last} one is archived, or gone")
+        for number in numbers:
+            segments.put(
+                replace(
+                    segments[number], is_gone=True, lost_at=int(context.now * 1000) if self.records else 0
+                )
+            )
+
+    def audit_description(self) -> AuditDescription | None:
+        return AuditDescription("dropAuditRecords", self.records, of_cluster=True) if self.records else None
+
+
+class RestoreSegment(Command, frozen=True, tag=252):
+    """The leader has the files of one that was gone: somebody has put them back."""
+
+    feature_level = LEVEL
+    number: int
+    records: str
+
+    def apply(self, context: ApplyContext) -> None:
+        segments = SEGMENTS.of(context.state)
+        if self.number not in segments.gone:
+            raise Refusal("conflict", f"segment {self.number} is not gone")
+        segments.put(replace(segments[self.number], is_gone=False))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("findAuditRecords", self.records, of_cluster=True)
+
+
+class RecordArchiveProgress(InternalCommand, frozen=True, tag=225):
+    """An archive has the seals up to `written`, and the stamps up to `stamps_written`. `is_whole`: and the records of
+    segment `written`."""
+
+    feature_level = LEVEL
+    archive: ArchiveProgress
+    is_whole: bool
+
+    def apply(self, context: ApplyContext) -> None:
+        archives, segments, reported = ARCHIVES.of(context.state), SEGMENTS.of(context.state), self.archive
+        number, known = find_archive(archives, reported.address, reported.cluster)
+        if number > ARCHIVES_MAX:
+            raise Refusal("overloaded", f"there have been {ARCHIVES_MAX} archives", limit="ARCHIVES_MAX")
+        archives[number] = replace(
+            known,
+            written=max(known.written, reported.written),
+            stamps_written=max(known.stamps_written, reported.stamps_written),
+        )
+        if self.is_whole and reported.written in segments:
+            segments.put(replace(segments[reported.written], archive=number, is_gone=False))
+
+
+class StoreTimestamp(InternalCommand, frozen=True, tag=226):
+    """Segments are stamped in their order, and once."""
+
+    feature_level = LEVEL
+    segment: int
+    at_ms: int
+    answer: bytes
+
+    def apply(self, context: ApplyContext) -> None:
+        segments, stamps = SEGMENTS.of(context.state), STAMPS.of(context.state)
+        if self.segment <= segments.stamped.number or self.segment not in segments:
+            return
+        segments.put(replace(segments[self.segment], stamped=self.at_ms))
+        stamps[self.segment] = StoredTimestamp(self.answer)
+        if len(stamps) > STORED_STAMPS_MAX:
+            del stamps[min(stamps)]
+
+
+class StoreAuthority(InternalCommand, frozen=True, tag=227):
+    """The first word about a CA stays."""
+
+    feature_level = LEVEL
+    cluster: str
+    fingerprint: str
+    text: bytes
+
+    def apply(self, context: ApplyContext) -> None:
+        authorities = AUTHORITIES.of(context.state)
+        if (self.cluster, self.fingerprint) not in authorities:
+            authorities[self.cluster, self.fingerprint] = StoredAuthority(self.text)
+
+
+class RecordExternalServiceStatus(Command, frozen=True, tag=228):
+    """Archive or time stamps have begun, ended, been failing for a while, or work again."""
+
+    feature_level = LEVEL
+    outlet: ExternalAuditService
+    event: Literal["start", "stop", "fail", "resume"]
+    address: str
+
+    def apply(self, context: ApplyContext) -> None:
+        rows = EXTERNAL_SERVICES.of(context.state)
+        now = (
+            ExternalServiceStatus()
+            if self.event == "stop"
+            else ExternalServiceStatus(self.address, self.event == "fail")
+        )
+        if rows.get(self.outlet, ExternalServiceStatus()) == now:
+            raise Refusal("conflict", "that is known")
+        rows[self.outlet] = now
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription(f"{self.event}Audit{self.outlet}", self.address, of_cluster=True)
+
+
+class RecordFinalizeRequest(Command, frozen=True, tag=229):
+    """Somebody wants the open segment ended: this only leaves the record of it."""
+
+    feature_level = LEVEL
+
+    def apply(self, context: ApplyContext) -> None:
+        return None
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("sealAudit", "", of_cluster=True)

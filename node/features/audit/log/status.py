@@ -1,0 +1,143 @@
+"""How far the audit log reaches, and where it is."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import Struct
+
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.features.audit.log.maintenance import AuditMaintenance
+from node.features.audit.log.state import LEVEL
+
+_DAY_MS = 86_400_000
+
+
+class AuditDiskStatus(Struct, frozen=True):
+    """Of the leader. `reaches_s`: how long its room lasts at the rate of the last day; None: nothing tells yet.
+    `lost_at`: when records were last found gone before their time."""
+
+    bytes: int
+    bytes_max: int
+    unarchived_bytes: int
+    reaches_s: float | None
+    keep_s: float
+    lost_at: int | None
+    problem: str | None
+
+
+class ArchiveStatus(Struct, frozen=True):
+    """`behind`: sealed records that it does not have yet."""
+
+    address: str
+    segments: int
+    behind: int
+    problem: str | None
+
+
+class TimestampStatus(Struct, frozen=True):
+    """`behind`: segments since the last stamp."""
+
+    address: str
+    behind: int
+    problem: str | None
+
+
+class AuditStatus(Struct, frozen=True):
+    """Where things are, and what fails, is told only to who may see the records of all tenants."""
+
+    records: int
+    segments: int
+    sealed: int
+    gone: list[tuple[int, int]]
+    outside_time: int | None
+    outside_record: int
+    disk: AuditDiskStatus | None = None
+    archive: ArchiveStatus | None = None
+    stamps: TimestampStatus | None = None
+
+
+async def build_audit_status(maintenance: AuditMaintenance, *, include_details: bool) -> AuditStatus:
+    """At the leader."""
+    coordinator = maintenance.coordinator
+    gone = await coordinator.audit_log.deleted_ranges()
+    segments = coordinator.audit_log.segments
+    return AuditStatus(
+        records=coordinator.state.audit.number,
+        segments=segments.newest.number,
+        sealed=segments.newest.last,
+        gone=gone,
+        outside_time=segments.stamped.stamped or None,
+        outside_record=segments.stamped.last,
+        disk=_disk_status(maintenance) if include_details else None,
+        archive=_archive_status(maintenance) if include_details else None,
+        stamps=_timestamp_status(maintenance) if include_details else None,
+    )
+
+
+def collect_audit_metrics(maintenance: AuditMaintenance) -> dict[str, Any]:
+    """For metrics.py."""
+    disk, segments = _disk_status(maintenance), maintenance.coordinator.audit_log.segments
+    found: dict[str, Any] = {
+        "records_total": maintenance.coordinator.state.audit.number,
+        "disk_bytes": disk.bytes,
+        "disk_bytes_max": disk.bytes_max,
+        "unarchived_bytes": disk.unarchived_bytes,
+        "segments": segments.newest.number,
+        "lost_total": maintenance.finalizer.lost_total,
+        "failing": {name.lower(): int(bool(job.problem)) for name, job in maintenance.jobs.items()},
+    }
+    if (archive := _archive_status(maintenance)) is not None:
+        found["archive_behind"] = archive.behind
+    if maintenance.timestamper is not None:
+        oldest = segments.get(segments.stamped.number + 1)
+        now = maintenance.coordinator.cluster_clock.now()
+        found["unstamped_s"] = (
+            max(0.0, now - oldest.until / 1000) if oldest is not None and oldest.until else 0.0
+        )
+    return found
+
+
+def _problem(maintenance: AuditMaintenance, *jobs: str) -> str | None:
+    if maintenance.coordinator.cluster_level() < LEVEL:
+        return f"segments are cut from feature level {LEVEL} on, when all members are upgraded"
+    return "; ".join(filter(None, (maintenance.jobs[name].problem for name in jobs))) or None
+
+
+def _disk_status(maintenance: AuditMaintenance) -> AuditDiskStatus:
+    coordinator, disk = maintenance.coordinator, maintenance.disk
+    budget_bytes = int(disk.budget.unarchived)
+    return AuditDiskStatus(
+        bytes=coordinator.audit_log.files.size,
+        bytes_max=budget_bytes,
+        unarchived_bytes=sum(each.size for each in disk.retained if not each.archive),
+        reaches_s=_estimate_capacity_s(disk.retained, budget_bytes, coordinator.cluster_clock.now() * 1000),
+        lost_at=max(coordinator.audit_log.segments.lost_at.values(), default=None),
+        keep_s=coordinator.settings.audit_keep_s,
+        problem=_problem(maintenance, "cutting", "disk"),
+    )
+
+
+def _estimate_capacity_s(retained: list[AuditSegment], budget_bytes: int, now_ms: float) -> float | None:
+    recent = [each for each in retained if each.until >= now_ms - _DAY_MS]
+    if not recent:
+        return None
+    took_ms = max(now_ms - min(each.since for each in recent), 1000)
+    return round(budget_bytes / max(1, sum(each.size for each in recent)) * took_ms / 1000)
+
+
+def _archive_status(maintenance: AuditMaintenance) -> ArchiveStatus | None:
+    if maintenance.archiver is None:
+        return None
+    segments, written = maintenance.coordinator.audit_log.segments, maintenance.archiver.progress.written
+    last = segments.get(written)
+    behind = segments.newest.last - (last.last if last is not None else 0)
+    return ArchiveStatus(maintenance.addresses["Archive"], written, behind, _problem(maintenance, "Archive"))
+
+
+def _timestamp_status(maintenance: AuditMaintenance) -> TimestampStatus | None:
+    if maintenance.timestamper is None:
+        return None
+    segments = maintenance.coordinator.audit_log.segments
+    behind = segments.newest.number - segments.stamped.number
+    return TimestampStatus(maintenance.addresses["Stamps"], behind, _problem(maintenance, "Stamps"))

@@ -1,0 +1,105 @@
+"""What a time stamp authority is asked, and what its answer says (RFC 3161, sections 2.4.1 and 2.4.2). No I/O.
+
+`rfc3161-client` does neither for us: it makes a request of a text, never of a digest, and reads no answer whose
+certificates are in OpenSSL's order.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from node.features.audit.log.timestamps import der
+
+STAMP_BYTES_MAX: Final = 1024 * 1024
+
+SHA256: Final = der.oid("2.16.840.1.101.3.4.2.1")
+SIGNED_DATA: Final = der.oid("1.2.840.113549.1.7.2")
+STAMP_CONTENT: Final = der.oid("1.2.840.113549.1.9.16.1.4")
+_GRANTED: Final = (0, 1)  # as asked for, and with changes
+_TIME: Final = re.compile(rb"([0-9]{14})(?:\.([0-9]+))?Z")
+_REASON_CHARS_MAX: Final = 200
+
+
+class TimestampInvalid(Exception):
+    """The text says what is wrong with a time stamp, which it calls "it"."""
+
+
+class TimestampToken(NamedTuple):
+    """A granted stamp, as it reads. Nothing of it is checked."""
+
+    digest: bytes
+    at_ms: int
+    nonce: int | None
+    content: bytes
+    """What is signed: the three above, and more."""
+    signed_data: list[der.DerValue]
+    """The fields of CMS's `SignedData`."""
+
+
+def encode_request(digest: bytes, nonce: int) -> bytes:
+    """A `TimeStampReq` for a SHA-256, which asks for the authority's certificate too."""
+    return der.encode(
+        der.SEQUENCE,
+        der.integer(1),
+        encode_imprint(digest),
+        der.integer(nonce),
+        der.encode(der.BOOLEAN, b"\xff"),
+    )
+
+
+def encode_imprint(digest: bytes) -> bytes:
+    """The `MessageImprint` of a SHA-256."""
+    algorithm = der.encode(der.SEQUENCE, SHA256, der.encode(der.NULL))
+    return der.encode(der.SEQUENCE, algorithm, der.encode(der.OCTETS, digest))
+
+
+def parse_timestamp(response: bytes) -> TimestampToken:
+    """Of a `TimeStampResp`. Raises StampInvalid."""
+    if len(response) > STAMP_BYTES_MAX:
+        raise TimestampInvalid("it has more than 1 MiB")
+    try:
+        status, *token = der.decode_one(response).children()
+        _check_granted(status)
+        ((kind, wrapped),) = (each.children() for each in token)
+        (signed,) = wrapped.children(der.FIELD)
+        signed_data = signed.children()
+        _, _, enclosed, *_ = signed_data
+        content_kind, wrapped = enclosed.children()
+        (content,) = wrapped.children(der.FIELD)
+        if (kind.encoded, content_kind.encoded) != (SIGNED_DATA, STAMP_CONTENT):
+            raise ValueError("something else is in it")
+        version, _, imprint, _, time, *rest = der.decode_one(content.content_as(der.OCTETS)).children()
+        if version.integer() != 1:
+            raise ValueError("it has an unknown version")
+        nonce = next((each.integer() for each in rest if each.tag == der.INTEGER), None)
+        return TimestampToken(_digest_of(imprint), _time_ms(time), nonce, content.content, signed_data)
+    except ValueError as error:
+        raise TimestampInvalid("it is no time stamp of RFC 3161, or a damaged one") from error
+
+
+def _check_granted(status: der.DerValue) -> None:
+    code, *rest = status.children()
+    texts = [
+        text.content_as(der.TEXT) for each in rest if each.tag == der.SEQUENCE for text in each.children()
+    ]
+    if code.integer() not in _GRANTED:
+        reason = b" ".join(texts).decode(errors="replace")[:_REASON_CHARS_MAX]
+        raise TimestampInvalid("it is a refusal" + (f": {reason!r}" if reason else ""))
+
+
+def _digest_of(imprint: der.DerValue) -> bytes:
+    algorithm, digest = imprint.children()
+    name, *_ = algorithm.children()
+    if name.encoded != SHA256:
+        raise TimestampInvalid("it is of a digest that is no SHA-256")
+    return digest.content_as(der.OCTETS)
+
+
+def _time_ms(time: der.DerValue) -> int:
+    found = _TIME.fullmatch(time.content_as(der.TIME))
+    if found is None:
+        raise ValueError("its time is not in UTC, to the second or finer")
+    second = datetime.strptime(found[1].decode(), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
+    return int(second.timestamp()) * 1000 + int((found[2] or b"").ljust(3, b"0")[:3])

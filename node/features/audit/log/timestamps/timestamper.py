@@ -1,0 +1,53 @@
+"""The leader has segments time-stamped, in their order. Nothing waits for that."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.errors import Unavailable
+from node.features.audit.log.archive_format import build_statement
+from node.features.audit.log.state import StoreTimestamp
+from node.features.audit.log.timestamps.tsa_client import fetch_timestamp
+
+_AGE_MS_MAX: Final = 23 * 3_600_000
+"""An older segment gets no stamp of its own, which a check would call late. The next one covers it."""
+_CLOCK_SKEW_MS_MAX: Final = 240_000
+"""A check refuses a stamp that is five minutes earlier than its records."""
+
+
+class SegmentTimestamper:
+    """Of one voter, for when it leads."""
+
+    def __init__(self, coordinator: Coordinator, url: str) -> None:
+        self._coordinator = coordinator
+        self._url = url
+        self._last_requested = 0  # the newest segment that the authority was asked for
+
+    def is_due(self) -> bool:
+        """Is there a segment to ask for?"""
+        segments = self._coordinator.audit_log.segments
+        return segments.newest.number > max(segments.stamped.number, self._last_requested)
+
+    async def step(self) -> None:
+        """Raises ThaiyyalError."""
+        while self.is_due():
+            segment = self._next_segment()
+            stamp = await fetch_timestamp(self._url, build_statement(segment).digest())
+            if stamp.at_ms < segment.until - _CLOCK_SKEW_MS_MAX:
+                skew_s = (segment.until - stamp.at_ms) // 1000
+                raise Unavailable(f"its clock is {skew_s} s behind the cluster's; one of them is wrong")
+            if stamp.at_ms <= segment.until + _AGE_MS_MAX:
+                command = StoreTimestamp(segment.number, stamp.at_ms, stamp.answer)
+                await self._coordinator.propose(command, size=len(stamp.answer))
+            self._last_requested = segment.number
+
+    def _next_segment(self) -> AuditSegment:
+        """Where all are too old, the newest: whether the authority answers is of interest all the same."""
+        segments = self._coordinator.audit_log.segments
+        young = (
+            segments.find_by_time(self._coordinator.cluster_clock.now() * 1000 - _AGE_MS_MAX)
+            or segments.newest
+        )
+        return segments[max(young.number, segments.stamped.number + 1, self._last_requested + 1)]

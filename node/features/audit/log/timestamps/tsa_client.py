@@ -1,0 +1,101 @@
+"""Asking a time stamp authority (RFC 3161, over HTTP) to say that a digest existed at some time."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+from typing import Final
+
+import aiohttp
+from msgspec import Struct
+from yarl import URL
+
+from node.errors import Unavailable
+from node.features.audit.log.timestamps.rfc3161 import TimestampInvalid, encode_request
+from node.features.audit.log.verification.timestamp_verifier import verify_timestamp
+
+TIMEOUT_S: Final = 20.0
+"""For all of one request. Public authorities take about a second."""
+_RESPONSE_BYTES_MAX: Final = 64 * 1024  # one with a chain of three RSA certificates has 6 kB
+_HEADERS: Final = {
+    "Content-Type": "application/timestamp-query",
+    "Accept": "application/timestamp-reply",
+    "Accept-Encoding": "identity",
+}
+
+
+class GrantedTimestamp(Struct, frozen=True):
+    """What an authority has granted."""
+
+    answer: bytes
+    """As it came: a `TimeStampResp`."""
+    at_ms: int
+    """The authority's time, since 1970."""
+
+
+def validate_tsa_url(url: str) -> None:
+    """Can this be an authority's address? Raises ValueError, whose text does not repeat it: it may hold a password."""
+    try:
+        parsed = URL(url)
+        is_good = parsed.scheme in ("http", "https") and bool(parsed.host) and parsed.port != 0
+    except ValueError:
+        is_good = False
+    if not is_good or not url.isprintable() or " " in url:
+        raise ValueError(
+            "a time stamp authority has an address like https://tsa.example.org or http://HOST:PORT/PATH"
+        )
+
+
+async def fetch_timestamp(url: str, digest: bytes, *, timeout_s: float = TIMEOUT_S) -> GrantedTimestamp:
+    """One try. `url` has passed `check_address`; `digest` is a SHA-256, and is stamped as it is.
+
+    Raises Unavailable, whose text has nothing of `url` but scheme, host and port.
+    """
+    authority = f"the time stamp authority {URL(url).origin()}"
+    nonce = secrets.randbits(63)
+    try:
+        async with asyncio.timeout(timeout_s):
+            body = await _post(url, encode_request(digest, nonce), authority)
+    except TimeoutError:
+        raise Unavailable(f"{authority} did not answer within {timeout_s:g} s") from None
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        raise Unavailable(
+            f"{authority} {_describe_error(error)}"
+        ) from None  # the error may repeat the address
+    try:
+        token = verify_timestamp(body, digest, ())  # an archive would keep a bad one for ever
+        if token.nonce != nonce:
+            raise TimestampInvalid("it is the answer to another request (its nonce is not ours)")
+    except TimestampInvalid as error:
+        raise Unavailable(f"the answer of {authority} is of no use: {error}") from None
+    return GrantedTimestamp(body, token.at_ms)
+
+
+async def _post(url: str, request: bytes, authority: str) -> bytes:
+    async with (
+        aiohttp.ClientSession(trust_env=True, auto_decompress=False) as session,
+        session.post(url, data=request, headers=_HEADERS, allow_redirects=False) as response,
+    ):
+        if response.status != 200:
+            hint = ": give the address to which it leads" if 300 <= response.status < 400 else ""
+            raise Unavailable(f"{authority} answers with status {response.status}{hint}")
+        body = b""
+        async for part in response.content.iter_chunked(_RESPONSE_BYTES_MAX):
+            body += part
+            if len(body) > _RESPONSE_BYTES_MAX:
+                raise Unavailable(f"{authority} answers with more than {_RESPONSE_BYTES_MAX // 1024} kB")
+        return body
+
+
+def _describe_error(error: Exception) -> str:
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        reason = getattr(error.certificate_error, "verify_message", "it cannot be verified")
+        return f"has a TLS certificate that is not trusted ({reason}): name its CA in SSL_CERT_FILE"
+    if isinstance(error, aiohttp.ClientSSLError):
+        return "does not speak TLS: is its address http://?"
+    if isinstance(error, aiohttp.ClientConnectorDNSError):
+        return "cannot be reached: its name is not known"
+    if isinstance(error, aiohttp.ClientConnectorError):
+        return "cannot be reached" + (f": {os.strerror(error.errno)}" if error.errno else "")
+    return f"gave no whole answer ({type(error).__name__})"

@@ -1,0 +1,83 @@
+"""An archive, for who only reads it: the two kinds of `verify_archive.Files`."""
+
+from __future__ import annotations
+
+import errno
+import io
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Any, Final
+
+from node.features.audit.log.archive_stores import (
+    ArchiveStore,
+    normalize_archive_location,
+    open_archive_store,
+)
+
+_CLUSTER: Final = re.compile("[0-9a-f]{32}")
+_CHUNK_BYTES: Final = 4 * 1024 * 1024  # a full segment takes a dozen requests
+
+
+def open_archive(text: str) -> DirectoryArchiveReader | BucketArchiveReader:
+    """Of what somebody has typed. Raises ValueError."""
+    address = normalize_archive_location(text) if "://" in text else text
+    return (
+        BucketArchiveReader(address) if address.startswith("s3://") else DirectoryArchiveReader(Path(address))
+    )
+
+
+@dataclass(frozen=True)
+class DirectoryArchiveReader:
+    """A cluster's folder that lets nobody in is an error, never an empty one. Other folders are not entered."""
+
+    top: Path
+
+    def names(self) -> Iterator[str]:
+        """Raises OSError."""
+        for cluster in self.top.iterdir():
+            for folder in (cluster / "authorities", cluster / "segments"):
+                if _CLUSTER.fullmatch(cluster.name) and folder.is_dir():
+                    files = (each for each in folder.iterdir() if each.is_file())
+                    yield from (f"{cluster.name}/{folder.name}/{each.name}" for each in files)
+
+    def open(self, name: str) -> IO[bytes]:
+        """Raises OSError."""
+        return (self.top / name).open("rb")
+
+
+class BucketArchiveReader:
+    """Each process has connections of its own."""
+
+    def __init__(self, address: str) -> None:
+        self._address = address
+        self._store = open_archive_store(address)
+
+    def __reduce__(self) -> tuple[type[BucketArchiveReader], tuple[str]]:
+        return BucketArchiveReader, (self._address,)
+
+    def names(self) -> Iterator[str]:
+        """Raises OSError."""
+        return self._store.names()
+
+    def open(self, name: str) -> IO[bytes]:
+        """Reading raises OSError."""
+        return io.BufferedReader(_RangeReader(self._store, name), _CHUNK_BYTES)
+
+
+class _RangeReader(io.RawIOBase):
+    def __init__(self, store: ArchiveStore, name: str) -> None:
+        self._store, self._name = store, name
+        self._start, self._has_ended = 0, False
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        chunk = b"" if self._has_ended else self._store.read(self._name, self._start, len(buffer))
+        if chunk is None:
+            raise OSError(errno.ENOENT, "the bucket lists it, and does not have it", self._name)
+        buffer[: len(chunk)] = chunk
+        self._start, self._has_ended = self._start + len(chunk), len(chunk) < len(buffer)
+        return len(chunk)

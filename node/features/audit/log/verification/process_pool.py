@@ -1,0 +1,61 @@
+"""`map` in several processes, for work that holds the interpreter's lock. They never outlive who asked."""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import threading
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from concurrent.futures import BrokenExecutor, Future, ProcessPoolExecutor
+from multiprocessing.connection import Connection
+from typing import Any, Final, TypeVar
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+_PENDING_PER_PROCESS: Final = 8
+"""Items for each process that are begun before their turn: small ones go on beside a big one."""
+_work: Callable[[Any], Any]  # of a process that was started here
+
+
+def parallel_map(
+    work: Callable[[_Item], _Result], items: Sequence[_Item], processes: int
+) -> Generator[_Result, None, None]:
+    """The results in order; what `work` raises is raised in its turn. Closing it ends the processes at once.
+
+    Raises OSError if one of them dies.
+    """
+    if processes <= 1:
+        yield from map(work, items)
+        return
+    context = multiprocessing.get_context("spawn")  # a fork would have the caller's locks and connections
+    child_end, parent_end = context.Pipe(duplex=False)
+    pool = ProcessPoolExecutor(min(processes, len(items)), context, _init_process, (work, child_end))
+    pending: deque[Future[_Result]] = deque()
+    try:
+        with pool, child_end, parent_end:
+            for item in items:
+                pending.append(pool.submit(_run_item, item))
+                if len(pending) >= _PENDING_PER_PROCESS * processes:
+                    yield pending.popleft().result()
+            while pending:
+                yield pending.popleft().result()
+    except BrokenExecutor:
+        raise OSError("a process that took part was ended, perhaps for lack of memory") from None
+
+
+def _init_process(work: Callable[[Any], Any], lifeline: Connection) -> None:
+    global _work
+    _work = work
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    threading.Thread(target=_exit_when_closed, args=(lifeline,), daemon=True).start()
+
+
+def _exit_when_closed(lifeline: Connection) -> None:
+    lifeline.poll(None)
+    os._exit(0)
+
+
+def _run_item(item: Any) -> Any:
+    return _work(item)

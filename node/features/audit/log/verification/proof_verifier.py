@@ -1,0 +1,138 @@
+"""The check of a proof that one record is in the log, as `enclosed/FORMAT.md` says. No I/O."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Sequence
+from typing import Any, Final
+
+from cryptography import x509
+from msgspec import Struct
+
+from node.coordinator.audit_log.merkle import leaves_of, verify_inclusion
+from node.features.audit.log import archive_format
+from node.features.audit.log.archive_format import SegmentStatement, SignedSegment
+from node.features.audit.log.verification import common_checks as common
+from node.features.audit.log.verification.common_checks import AuditVerificationError
+from node.features.audit.log.verification.record_verifier import TEXT_BYTES_MAX, parse_number_and_time
+
+PROOF_BYTES_MAX: Final = 16 * 1024 * 1024
+_UTF16_BOMS: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+
+
+class VerifiedProof(Struct, frozen=True):
+    """What a sound proof shows. `segment` is 0 for a record whose segment was still open."""
+
+    cluster: str
+    segment: int
+    record: dict[str, Any]
+    outside_time: int | None
+    unchecked: list[str]
+
+
+class _ProofFields(Struct, frozen=True):
+    """Of `papers.Proof` what is not in a seal's file. A bad stamp or authority is no fault of its form."""
+
+    format: str
+    record: str
+    path: list[str]
+    stamp: str | None
+    authorities: list[Any]
+
+
+def detect_encoding(content: bytes) -> str:
+    """PowerShell writes what is redirected as UTF-16, and Windows' editors may put a mark before UTF-8."""
+    return "utf-16" if content.startswith(_UTF16_BOMS) else "utf-8-sig"
+
+
+def verify_proof(
+    content: bytes,
+    *,
+    authorities: Sequence[x509.Certificate] = (),
+    time_authorities: Sequence[x509.Certificate] = (),
+    late_hours: float = common.LATE_HOURS,
+) -> VerifiedProof:
+    """Of a file's content. Raises Fault."""
+    proof, signed = _read(content)
+    segment, cluster = signed.segment, signed.seal.head.cluster
+    found = [each for each in map(common.parse_authority, proof.authorities) if each is not None]
+    try:
+        common.check_signed(signed.seal, common.resolve_trusted_authorities(cluster, authorities, found))
+        record = _verify_inclusion(proof, segment, is_recoded=content.startswith(_UTF16_BOMS))
+        at = (
+            None
+            if proof.stamp is None
+            else common.verify_segment_timestamp(_decode_timestamp(proof.stamp), segment, time_authorities)
+        )
+        if (
+            at is not None
+            and (late := common.late_timestamp_error(segment.until, at, late_hours)) is not None
+        ):
+            raise late
+    except AuditVerificationError as fault:
+        fault.cluster, fault.segment = cluster, segment.number
+        raise
+    unchecked = [] if authorities else [common.describe_assumed_trust(cluster, found)]
+    if at is None:
+        advice = "" if segment.number else ". Its segment was still open: prove it again in an hour"
+        unchecked.append(
+            f"since when the record is there: without a time stamp that is the cluster's word{advice}"
+        )
+    elif not time_authorities:
+        unchecked.append(common.NO_TSA_CA)
+    return VerifiedProof(cluster, segment.number, record, at, unchecked)
+
+
+def _read(content: bytes) -> tuple[_ProofFields, SignedSegment]:
+    try:
+        if len(content) > PROOF_BYTES_MAX:
+            raise ValueError("it has more than 16 MiB")
+        text = content.decode(detect_encoding(content))
+        if not text.strip():
+            raise ValueError("it is empty")
+        value = common.parse_json(text)
+        proof = common.convert_json(value, _ProofFields)
+        if proof.format != archive_format.PROOF_FORMAT:
+            raise ValueError(f"it has the format {proof.format[:40]!r}, which this version does not know")
+        f"{proof.record}{proof.stamp}".encode()  # half a surrogate pair is no text
+        if not all(map(common.HASH.fullmatch, proof.path)):
+            raise ValueError("a hash of its path is not 64 lower-case hexadecimal digits")
+        signed = common.parse_signed_segment(value)
+        if signed.seal.head.chain != archive_format.CHAIN_COMPLETE:
+            raise ValueError("its seal is of a segment without records")
+    except UnicodeError:
+        raise AuditVerificationError(
+            "seal", "it cannot be read as a proof: it is no text in UTF-8 or UTF-16"
+        ) from None
+    except ValueError as error:
+        raise AuditVerificationError("seal", f"it cannot be read as a proof: {error}") from None
+    return proof, signed
+
+
+def _verify_inclusion(proof: _ProofFields, segment: SegmentStatement, *, is_recoded: bool) -> dict[str, Any]:
+    try:
+        text = proof.record.encode()
+        begin = parse_number_and_time(text)
+        if begin is None or len(text) > TEXT_BYTES_MAX or b"\n" in text:
+            raise ValueError("it does not look like one")
+        record: dict[str, Any] = common.parse_json(proof.record)
+    except ValueError:
+        raise AuditVerificationError("records", "what it has as its record is not the text of one") from None
+    index, size = begin[0] - segment.first, segment.last - segment.first + 1
+    path = [bytes.fromhex(each) for each in proof.path]
+    if not verify_inclusion(bytes.fromhex(segment.root), leaves_of([text])[0], index, size, path):
+        problem = f"record {begin[0]} is not the one that was sealed: it or its path was changed"
+        if is_recoded and not text.isascii():
+            problem += (
+                ". PowerShell's `>` may have done that to its letters outside ASCII: save it again after "
+                "`[Console]::OutputEncoding = [Text.Encoding]::UTF8`"
+            )
+        raise AuditVerificationError("records", problem)
+    return record
+
+
+def _decode_timestamp(stamp: str) -> bytes:
+    try:
+        return common.from_base64(stamp)
+    except ValueError:
+        raise AuditVerificationError("stamp", "its time stamp is not in base64") from None

@@ -1,0 +1,118 @@
+"""Do the records of a segment give what its seal says? Nearly all the time of a check is spent here.
+
+Memory is bounded by a block of text and one line, whatever the file unpacks to.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+from typing import IO, Final
+
+from node.coordinator.audit_log.merkle import leaves_of, root_of
+from node.features.audit.log.archive_format import SegmentStatement
+from node.features.audit.log.verification.common_checks import NUMBER_MAX, AuditVerificationError
+
+TEXT_BYTES_MAX: Final = 1024 * 1024
+_BLOCK_BYTES: Final = 256 * 1024  # below TEXT_BYTES_MAX, so only the first line of a block can be too long
+_READ_BYTES: Final = 64 * 1024
+_LEAVES: Final = 1024  # of each small tree, of which only the root is kept
+_GZIP: Final = 16 + zlib.MAX_WBITS
+_RECORD_PREFIX: Final = re.compile(rb'\{"number":(0|[1-9][0-9]{0,18}),"at":(0|[1-9][0-9]{0,18}),')
+_NUMBERS: Final = re.compile(rb'\n\{"number":([1-9][0-9]{0,17}),"at":[1-9][0-9]{0,17},')
+"""Of the lines that need no closer look."""
+
+
+def parse_number_and_time(text: bytes) -> tuple[int, int] | None:
+    """Of a record; None for a text that does not begin as one."""
+    found = _RECORD_PREFIX.match(text)
+    if found is None or max(map(int, found.groups())) > NUMBER_MAX:
+        return None
+    return int(found[1]), int(found[2])
+
+
+def check_records(file: IO[bytes], segment: SegmentStatement) -> None:
+    """Reads a `.jsonl.gz`. Raises Fault, and what reading raises."""
+    number, chain = segment.first, bytes.fromhex(segment.previous)
+    first = last = b""
+    leaves: list[bytes] = []
+    roots: list[bytes] = []
+    for block in _blocks(file):
+        texts = block.split(b"\n")
+        found = list(map(int, _NUMBERS.findall(b"\n" + block)))
+        if len(found) != len(texts) or found != list(range(number, number + len(found))):
+            _check_numbers(texts, number)
+        number += len(texts)
+        if number - 1 > segment.last:
+            raise AuditVerificationError("records", f"records were added behind {segment.last}, its last")
+        for text in texts:
+            chain = sha256(
+                chain + sha256(text).digest()
+            ).digest()  # `link`, without two calls for each record
+        leaves += leaves_of(texts)
+        while len(leaves) >= _LEAVES:
+            roots.append(root_of(leaves[:_LEAVES]))
+            del leaves[:_LEAVES]
+        first, last = first or texts[0], texts[-1]
+    if number <= segment.last:
+        raise AuditVerificationError("records", f"its records from {number} to {segment.last} were cut off")
+    if chain.hex() != segment.hash:
+        raise AuditVerificationError(
+            "records",
+            f"records {segment.first} to {segment.last} are not those that were sealed: one at least was changed",
+        )
+    if root_of([*roots, root_of(leaves)] if leaves else roots).hex() != segment.root:
+        raise AuditVerificationError("records", "its records do not give the root that its seal says")
+    ends = (parse_number_and_time(first), parse_number_and_time(last))
+    if ends != ((segment.first, segment.since), (segment.last, segment.until)):
+        raise AuditVerificationError(
+            "records", "its first or last record is of another time than its seal says"
+        )
+
+
+def _check_numbers(texts: Sequence[bytes], first: int) -> None:
+    for expected, text in enumerate(texts, first):
+        found = parse_number_and_time(text)
+        if found is None:
+            raise AuditVerificationError(
+                "records", f"where record {expected} belongs is a line that is no record"
+            )
+        if found[0] != expected:
+            what = "was removed or moved" if found[0] > expected else "was added, repeated or moved"
+            raise AuditVerificationError(
+                "records", f"where record {expected} belongs is record {found[0]}: one {what}"
+            )
+
+
+def _blocks(file: IO[bytes]) -> Iterator[bytes]:
+    """Whole lines, without the line feed of the last."""
+    partial_line = b""
+    for part in _decompress(file):
+        if len(partial_line) + len(part.partition(b"\n")[0]) > TEXT_BYTES_MAX:
+            raise AuditVerificationError("records", "a line of its records has more than 1 MiB")
+        block, ended, partial_line = (partial_line + part).rpartition(b"\n")
+        if ended:
+            yield block
+    if partial_line:
+        raise AuditVerificationError("records", "the last line of its records is cut off")
+
+
+def _decompress(file: IO[bytes]) -> Iterator[bytes]:
+    """Not by `gzip`, which passes over zeros behind a member."""
+    member = None
+    while packed := file.read(_READ_BYTES):
+        while packed:
+            member = member or zlib.decompressobj(_GZIP)
+            try:
+                yield member.decompress(packed, _BLOCK_BYTES)
+            except zlib.error as error:
+                raise AuditVerificationError(
+                    "records", f"the file of its records is damaged, or no gzip ({error})"
+                ) from None
+            packed, member = (member.unused_data, None) if member.eof else (member.unconsumed_tail, member)
+    if member is not None:
+        raise AuditVerificationError(
+            "records", "the file of its records is cut off, or has something behind its end"
+        )

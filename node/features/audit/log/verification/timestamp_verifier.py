@@ -1,0 +1,284 @@
+"""Is a time stamp signed by an authority? RFC 3161 with RFC 5816, on CMS (RFC 5652, section 5).
+
+The rules are in `enclosed/FORMAT.md`, which also lists where they differ from `openssl ts -verify`. Revocation of
+certificates is not checked.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Final, TypeVar
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from node.features.audit.log.timestamps import der
+from node.features.audit.log.timestamps.rfc3161 import (
+    SHA256,
+    TimestampInvalid,
+    TimestampToken,
+    parse_timestamp,
+)
+
+_HASHES: Final[dict[bytes, hashes.HashAlgorithm]] = {
+    SHA256: hashes.SHA256(),
+    der.oid("2.16.840.1.101.3.4.2.2"): hashes.SHA384(),
+    der.oid("2.16.840.1.101.3.4.2.3"): hashes.SHA512(),
+}
+_MESSAGE_DIGEST: Final = der.oid("1.2.840.113549.1.9.4")
+_SIGNING_CERTIFICATE: Final = der.oid("1.2.840.113549.1.9.16.2.12")
+_SIGNING_CERTIFICATE_2: Final = der.oid("1.2.840.113549.1.9.16.2.47")
+_SUPPORTED_EXTENSIONS: Final = (
+    x509.BasicConstraints,
+    x509.KeyUsage,
+    x509.ExtendedKeyUsage,
+    x509.SubjectAlternativeName,
+    x509.CertificatePolicies,
+)
+"""Extensions that may be critical."""
+_KNOWN_TO_OPENSSL: Final = {
+    *(der.oid(f"2.5.29.{arc}") for arc in (15, 17, 19, 30, 31, 32, 33, 36, 37, 54)),
+    *(der.oid(f"1.3.6.1.5.5.7.{arcs}") for arcs in ("1.7", "1.8", "1.14", "48.1.5")),
+    der.oid("2.16.840.1.113730.1.1"),
+}
+"""OpenSSL allows these extensions to be critical (`X509_supported_extension`)."""
+_NAME_TAGS: Final = bytes.fromhex("03 0c 12 13 14 16 1c 1e")
+"""Both OpenSSL and `cryptography` can read these string types in a name."""
+_CERTIFICATES_MAX: Final = 16
+_PARSE_ERRORS: Final = (
+    ValueError,
+    TypeError,
+    KeyError,
+    UnsupportedAlgorithm,
+    x509.InvalidVersion,
+    x509.DuplicateExtension,
+    x509.UnsupportedGeneralNameType,
+)
+_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
+
+
+def verify_timestamp(
+    response: bytes, digest: bytes, authorities: Sequence[x509.Certificate], *, check_issuer: bool = False
+) -> TimestampToken:
+    """What a `TimeStampResp` for this digest says. Without `authorities` anybody may have made it.
+
+    `check_issuer` also checks the carried certificate of the signer's issuer. A node does not, so that it continues to
+    accept the stamps that earlier releases stored. Raises StampInvalid.
+    """
+    token = parse_timestamp(response)
+    if token.digest != digest:
+        raise TimestampInvalid("it is of another digest")
+    try:
+        with warnings.catch_warnings(action="ignore"):  # of what is odd in the certificates of others
+            _check_signed(token, authorities, check_issuer)
+    except _PARSE_ERRORS as error:
+        raise TimestampInvalid("its signature or a certificate in it cannot be read") from error
+    return token
+
+
+def _check_signed(token: TimestampToken, authorities: Sequence[x509.Certificate], check_issuer: bool) -> None:
+    version, algorithms, _, *optional, signers = token.signed_data
+    version.integer()
+    if [each.tag for each in optional] not in ([der.FIELD], [der.FIELD, der.FIELD + 1]):
+        raise TimestampInvalid("it does not carry the certificate that signed it")
+    carried = [x509.load_der_x509_certificate(each.encoded) for each in optional[0].children(der.FIELD)]
+    if len(carried) > _CERTIFICATES_MAX:
+        raise TimestampInvalid(f"it carries more than {_CERTIFICATES_MAX} certificates")
+    for each in carried:
+        _check_encoding(each)
+    (signer_info,) = signers.children(der.SET)
+    version, signer_id, algorithm, attributes, signed_by, signature, *unsigned = signer_info.children()
+    version.integer()
+    _algorithm_oid(signed_by)  # not signed, so the key says how it signs
+    if [each.tag for each in unsigned] not in ([], [der.FIELD + 1]):
+        raise ValueError("something follows the signature")
+    if _algorithm_oid(algorithm) not in [_algorithm_oid(each) for each in algorithms.children(der.SET)]:
+        raise ValueError("the signer's hash is not announced")
+    hash = _HASHES.get(_algorithm_oid(algorithm))
+    if hash is None:
+        raise TimestampInvalid("it is signed with a hash that is not SHA-256, SHA-384 or SHA-512")
+    signer = _signer_among(carried, signer_id)
+    _check_signature(
+        signer, signature.content_as(der.OCTETS), der.encode(der.SET, attributes.content_as(der.FIELD)), hash
+    )
+    signed_attributes = {
+        kind.encoded: values for kind, values in (each.children() for each in attributes.children(der.FIELD))
+    }
+    (content_digest,) = signed_attributes[_MESSAGE_DIGEST].children(der.SET)
+    content = hashes.Hash(hash)
+    content.update(token.content)
+    if content_digest.content_as(der.OCTETS) != content.finalize():
+        raise TimestampInvalid("its signature is of another time or digest than it says")
+    _check_signing_certificate(signer, signed_attributes)
+    _check_purpose(signer)
+    at = datetime.fromtimestamp(token.at_ms // 1000, UTC)
+    _check_trusted(signer, carried, authorities or [signer], at)
+    if check_issuer:
+        _check_carried_issuer(signer, carried, at)
+
+
+def _check_encoding(certificate: x509.Certificate) -> None:
+    """Reject malformed names and key parameters that `cryptography` tolerates."""
+    _names = certificate.subject, certificate.issuer  # Names are decoded only when they are accessed.
+    fields = der.decode_one(certificate.tbs_certificate_bytes).children()
+    _, issuer, _, subject, key = (each.children() for each in fields if each.tag == der.SEQUENCE)
+    if any(each.tag not in (der.NULL, der.OID, der.SEQUENCE) for each in key[0].children()):
+        raise ValueError("the parameters of a key are malformed")
+    for part in (*issuer, *subject):
+        if any(each.children()[1].tag not in _NAME_TAGS for each in part.children(der.SET)):
+            raise ValueError("a name contains a value that is not a string")
+
+
+def _algorithm_oid(algorithm: der.DerValue) -> bytes:
+    name, *parameters = algorithm.children()
+    if len(parameters) > 1:
+        raise ValueError("an algorithm has one value for its parameters")
+    if any(each.tag != der.SEQUENCE and each.encoded != der.encode(der.NULL) for each in parameters):
+        raise ValueError("the parameters of an algorithm are malformed")
+    return name.oid()
+
+
+def _signer_among(carried: Sequence[x509.Certificate], signer_id: der.DerValue) -> x509.Certificate:
+    issuer, serial = signer_id.children()
+    for each in carried:
+        if each.serial_number == serial.integer() and each.issuer.public_bytes() == issuer.encoded:
+            return each
+    raise TimestampInvalid("it does not carry the certificate that signed it")
+
+
+def _check_signature(
+    signer: x509.Certificate, signature: bytes, text: bytes, hash: hashes.HashAlgorithm
+) -> None:
+    key = signer.public_key()
+    try:
+        if isinstance(key, rsa.RSAPublicKey):
+            key.verify(signature, text, padding.PKCS1v15(), hash)
+        elif isinstance(key, ec.EllipticCurvePublicKey):
+            key.verify(signature, text, ec.ECDSA(hash))
+        else:
+            raise InvalidSignature
+    except InvalidSignature:
+        raise TimestampInvalid("its signature is no good one of ECDSA or RSA (PKCS #1 v1.5)") from None
+
+
+def _check_signing_certificate(signer: x509.Certificate, attributes: dict[bytes, der.DerValue]) -> None:
+    """What is signed names the certificate, so that no other one for the same key can take its place."""
+    kinds = [kind for kind in (_SIGNING_CERTIFICATE_2, _SIGNING_CERTIFICATE) if kind in attributes]
+    if not kinds:
+        raise TimestampInvalid("its signature does not name a certificate")
+    (value,) = attributes[kinds[0]].children(der.SET)
+    certificates, *_ = value.children()
+    first, *_ = certificates.children()
+    named, *rest = first.children()
+    # The first version of the attribute always uses SHA-1.
+    hash = hashes.SHA1() if kinds[0] == _SIGNING_CERTIFICATE else _HASHES[SHA256]  # noqa: S303
+    if named.tag == der.SEQUENCE:
+        hash = _HASHES[_algorithm_oid(named)]
+        named, *_ = rest
+    if named.content_as(der.OCTETS) != signer.fingerprint(hash):
+        raise TimestampInvalid("its signature names another certificate than it carries")
+
+
+def _check_purpose(signer: x509.Certificate) -> None:
+    purposes, usage = _extension(signer, x509.ExtendedKeyUsage), _extension(signer, x509.KeyUsage)
+    is_for_stamps = (
+        purposes is not None
+        and purposes.critical
+        and list(purposes.value) == [ExtendedKeyUsageOID.TIME_STAMPING]
+    )
+    if usage is not None:
+        key_usage = usage.value
+        others = (
+            key_usage.key_encipherment,
+            key_usage.data_encipherment,
+            key_usage.key_agreement,
+            key_usage.key_cert_sign,
+            key_usage.crl_sign,
+        )
+        is_for_stamps &= (key_usage.digital_signature or key_usage.content_commitment) and not any(others)
+    if not is_for_stamps:
+        raise TimestampInvalid("the certificate that signed it is not one for time stamps alone")
+
+
+def _check_trusted(
+    certificate: x509.Certificate,
+    carried: Sequence[x509.Certificate],
+    authorities: Sequence[x509.Certificate],
+    at: datetime,
+) -> None:
+    for below in range(len(carried) + 1):
+        if not _is_valid(certificate, at):
+            raise TimestampInvalid(
+                f"it is of {at:%Y-%m-%d}, when a certificate of its authority was not valid"
+            )
+        if any(
+            each.critical and not isinstance(each.value, _SUPPORTED_EXTENSIONS)
+            for each in certificate.extensions
+        ):
+            raise TimestampInvalid(
+                "a certificate of its authority has a critical extension that is not known here"
+            )
+        if certificate in authorities:
+            return
+        issuers = [each for each in (*authorities, *carried) if _has_issued(each, certificate, below)]
+        if not issuers:
+            break
+        certificate = next((each for each in issuers if _is_valid(each, at)), issuers[0])
+    raise TimestampInvalid("it was made by another authority than was given with --tsa-ca")
+
+
+def _check_carried_issuer(
+    signer: x509.Certificate, carried: Sequence[x509.Certificate], at: datetime
+) -> None:
+    """Check the signer's issuer if the stamp carries it, as OpenSSL does even when it trusts the signer."""
+    issuers = [each for each in carried if _has_signed(each, signer)]
+    if issuers and not any(
+        _is_valid(each, at) and _critical_oids(each) <= _KNOWN_TO_OPENSSL for each in issuers
+    ):
+        raise TimestampInvalid(
+            "its CA certificate was not valid at the time, or has an unknown critical extension"
+        )
+
+
+def _critical_oids(certificate: x509.Certificate) -> set[bytes]:
+    """List the critical extensions without decoding their values, which OpenSSL reads more leniently."""
+    last = der.decode_one(certificate.tbs_certificate_bytes).children()[-1]
+    extensions = der.decode_one(last.content).children() if last.tag == der.FIELD + 3 else []
+    return {name.encoded for name, *critical, _ in (each.children() for each in extensions) if critical}
+
+
+def _is_valid(certificate: x509.Certificate, at: datetime) -> bool:
+    return (
+        certificate.not_valid_before_utc <= at < certificate.not_valid_after_utc
+    )  # the end as OpenSSL has it
+
+
+def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(issuer)
+    except (*_PARSE_ERRORS, InvalidSignature):
+        return False
+    return True
+
+
+def _has_issued(issuer: x509.Certificate, certificate: x509.Certificate, below: int) -> bool:
+    """And was allowed to, with so many CAs between it and the signer."""
+    if not _has_signed(issuer, certificate):
+        return False
+    limits, usage = _extension(issuer, x509.BasicConstraints), _extension(issuer, x509.KeyUsage)
+    if limits is None:
+        return issuer.version is x509.Version.v1 and issuer.subject == issuer.issuer
+    is_within_path_length = limits.value.path_length is None or below <= limits.value.path_length
+    return limits.value.ca and is_within_path_length and (usage is None or usage.value.key_cert_sign)
+
+
+def _extension(certificate: x509.Certificate, kind: type[_Extension]) -> x509.Extension[_Extension] | None:
+    try:
+        return certificate.extensions.get_extension_for_class(kind)
+    except x509.ExtensionNotFound:
+        return None

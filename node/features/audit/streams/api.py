@@ -1,0 +1,346 @@
+"""/v1/audit/streams: where the audit log is sent.
+
+An admin of all tenants means the cluster's streams, and a tenant's by `?of=`; an admin of one tenant has its own.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Any, Final, Literal, get_args
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import (
+    COUNT,
+    CREATE_PROBLEMS,
+    SECONDS,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    TIME_OR_NULL,
+    UPDATE_PROBLEMS,
+    Json,
+    object_of,
+    query,
+    ref,
+)
+from node.api.responses.problems import ApiError, invalid_query, invalid_value
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.authorization import evaluator
+from node.authorization.permissions import Permission, permits
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.errors import Conflict
+from node.features.audit.streams.destinations import parse_destination
+from node.features.audit.streams.queries import (
+    DeleteAuditStreamRequest,
+    GetAuditStream,
+    ListAuditStreams,
+    PauseAuditStreamRequest,
+    PutAuditStreamRequest,
+)
+from node.features.audit.streams.source import backlog_per_s_max
+from node.features.audit.streams.state import LEVEL, AuditStreamSpec, StreamFormat, StreamKey
+from node.features.audit.streams.views import StreamState, StreamView
+
+TAG: Final = "audit"
+
+tenants_backlog_per_s_max: Final = 5000
+_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_SECRET: Final = re.compile(r"AUDIT_[A-Za-z0-9_]{1,94}")
+_RESERVED_HEADERS: Final = re.compile(
+    r"content-.*|host|connection|transfer-encoding|trailer|expect|upgrade|te", re.IGNORECASE
+)
+_OF: Final = query("of", TEXT, "For an admin of all tenants: the tenant whose stream it is.")
+
+Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9._-]{1,100}$(?!\n)")]
+
+
+class StreamBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"form": "as"}):
+    """`PUT /v1/audit/streams/{name}`. `to`: `syslog+tls://`, `https://` or `otlp://`; without TLS `http://` or
+    `otlp+http://`. `only`, `actions` and `tenant` choose records. `ca`: the receiver's authority, in PEM.
+    `certificate_secret`: a secret with our certificate and its key. `header_secret`: one with the value of `header`.
+    `since`: Unix time from which on records are sent, also again; without it a new stream begins now, and another
+    keeps its place. `backlog_per_s`: old records a second."""
+
+    to: Annotated[str, Meta(max_length=2000)]
+    form: StreamFormat = "plain"
+    only: Literal["refused"] | None = None
+    actions: Annotated[tuple[Word, ...], Meta(max_length=50)] = ()
+    tenant: Word | None = None
+    ca: Annotated[str, Meta(max_length=16_384)] | None = None
+    certificate_secret: Word | None = None
+    header: Word = "Authorization"
+    header_secret: Word | None = None
+    since: Annotated[float, Meta(ge=0, le=99_999_999_999)] | None = None
+    backlog_per_s: Annotated[int, Meta(ge=10, le=backlog_per_s_max)] = 5000
+
+
+@Route(
+    "GET /v1/audit/streams",
+    "listAuditStreams",
+    Permission.AUDIT,
+    {200: "AuditStreams"},
+    parameters=(_OF,),
+    problems=(400, 404, 503),
+)
+async def list_streams(call: Call) -> AnyReply:
+    """Where the audit log is sent, and how far behind each stream is. An admin of all tenants sees all."""
+    owner = _owner(call)
+    found = [] if _is_level_too_low(call) else await call.call_leader(ListAuditStreams(owner or None))
+    return Reply(as_json({"streams": list(map(_stream_json, found))}))
+
+
+@Route(
+    "GET /v1/audit/streams/{name}",
+    "getAuditStream",
+    Permission.AUDIT,
+    {200: "AuditStream"},
+    parameters=(_OF,),
+    problems=(400, 404, 409, 503),
+)
+async def get_stream(call: Call) -> AnyReply:
+    """A stream, with the records that it owes and those that did not arrive."""
+    return Reply(as_json(_stream_json(await call.call_leader(GetAuditStream(*_key(call))))))
+
+
+@Route(
+    "PUT /v1/audit/streams/{name}",
+    "putAuditStream",
+    Permission.ACCESS,
+    {200: "AuditStream"},
+    body=StreamBody,
+    parameters=(_OF,),
+    problems=(*CREATE_PROBLEMS, 404),
+    row="audit_streams name",
+)
+async def put_stream(call: Call) -> AnyReply:
+    """Send the audit log somewhere, or change a stream; it keeps its place."""
+    owner, name = await _writable_key(call)
+    body = await call.read(StreamBody)
+    spec = _validated_spec(body, owner, owner or call.caller.tenant, by_operator=_is_operator(call))
+    return Reply(
+        as_json(_stream_json(await call.call_leader(PutAuditStreamRequest(owner, name, spec, body.since))))
+    )
+
+
+@Route(
+    "POST /v1/audit/streams/{name}/pause",
+    "pauseAuditStream",
+    Permission.ACCESS,
+    {200: "AuditStream"},
+    parameters=(_OF,),
+    problems=UPDATE_PROBLEMS,
+    row="audit_streams name",
+)
+async def pause_stream(call: Call) -> AnyReply:
+    """Send nothing for now; it keeps its place."""
+    return Reply(
+        as_json(
+            _stream_json(await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call), True)))
+        )
+    )
+
+
+@Route(
+    "POST /v1/audit/streams/{name}/resume",
+    "resumeAuditStream",
+    Permission.ACCESS,
+    {200: "AuditStream"},
+    parameters=(_OF,),
+    problems=UPDATE_PROBLEMS,
+    row="audit_streams name",
+)
+async def resume_stream(call: Call) -> AnyReply:
+    """Go on from its place."""
+    return Reply(
+        as_json(
+            _stream_json(await call.call_leader(PauseAuditStreamRequest(*await _writable_key(call), False)))
+        )
+    )
+
+
+@Route(
+    "DELETE /v1/audit/streams/{name}",
+    "deleteAuditStream",
+    Permission.ACCESS,
+    {204: None},
+    parameters=(_OF,),
+    problems=(400, 404, 409, 429, 503, 507),
+    row="audit_streams name",
+)
+async def delete_stream(call: Call) -> AnyReply:
+    """Forget a stream and its place."""
+    await call.call_leader(DeleteAuditStreamRequest(*await _writable_key(call)))
+    return Reply(b"", status=204, content_type="")
+
+
+def _is_operator(call: Call) -> bool:
+    return permits(call.caller, Permission.CLUSTER_ADMIN)
+
+
+def _is_level_too_low(call: Call) -> bool:
+    """An earlier leader could not read what it is asked. Level 1: no leader has told this node yet."""
+    return 1 < call.node.level() < LEVEL
+
+
+def _owner(call: Call) -> str:
+    of = call.query().get("of")
+    if of is not None and not _NAME.fullmatch(of):
+        raise invalid_query("of", "is the name of a tenant")
+    if _is_operator(call):
+        return of or CLUSTER
+    if of not in (None, call.caller.tenant):
+        raise ApiError("not_found", f"there is no tenant {of} that you may see the streams of")
+    return call.caller.tenant
+
+
+def _key(call: Call) -> StreamKey:
+    if not _NAME.fullmatch(call.parameters["name"]):
+        raise invalid_value("name", "has 1 to 64 letters, digits, `.`, `-` and `_`, and begins with no sign")
+    if _is_level_too_low(call):
+        raise Conflict(
+            f"streams need feature level {LEVEL} of the cluster: upgrade all its members first "
+            "(`thaiyyal-node members` shows their versions)"
+        )
+    return _owner(call), call.parameters["name"]
+
+
+async def _writable_key(call: Call) -> StreamKey:
+    """Of a stream that the caller may change: it gives others access to what they may read themselves."""
+    key = _key(call)
+    await call.check(Permission.AUDIT, evaluator.TENANT)
+    if _is_operator(call):
+        await call.check(Permission.CLUSTER_ADMIN, evaluator.CLUSTER)
+    return key
+
+
+def _validated_spec(body: StreamBody, owner: str, secrets_of: str, *, by_operator: bool) -> AuditStreamSpec:
+    try:
+        address = parse_destination(body.to)
+    except ValueError as error:
+        raise invalid_value("to", str(error)) from None
+    for field in ("certificate_secret", "header_secret"):
+        if (name := getattr(body, field)) is not None and not _SECRET.fullmatch(name):
+            text = "names a secret that begins with AUDIT_: a stream sends none away that was kept for steps"
+            raise invalid_value(field, text)
+    if owner and body.tenant not in (None, owner):
+        raise invalid_value("tenant", f"a stream of tenant {owner} has the records of that tenant only")
+    if not address.has_tls and (body.ca or body.certificate_secret):
+        raise invalid_value("to", "is without TLS, which has no use for an authority or a certificate")
+    if body.header_secret and address.protocol == "syslog":
+        raise invalid_value("header_secret", "syslog has no headers; its receivers ask for a certificate")
+    if body.header_secret and not (address.has_tls or address.is_loopback):
+        raise invalid_value("header_secret", "would cross the network in the clear; use https:// or otlp://")
+    if _RESERVED_HEADERS.fullmatch(body.header):
+        raise invalid_value("header", "is one that the stream sets itself")
+    if body.header != "Authorization" and not body.header_secret:
+        raise invalid_value("header", "goes with a secret that has its value")
+    if not by_operator and body.backlog_per_s > tenants_backlog_per_s_max:
+        text = f"is {tenants_backlog_per_s_max} at most, unless the cluster's operator makes the stream"
+        raise invalid_value("backlog_per_s", text)
+    return AuditStreamSpec(
+        to=body.to,
+        form=body.form,
+        tenant=owner or body.tenant,
+        actions=tuple(sorted(set(body.actions))),
+        only_refused=body.only == "refused",
+        ca=_certificates(body.ca),
+        secrets_of=secrets_of,
+        certificate_secret=body.certificate_secret or "",
+        header=body.header,
+        header_secret=body.header_secret or "",
+        backlog_per_s=body.backlog_per_s,
+        by_operator=by_operator,
+    )
+
+
+def _certificates(pem: str | None) -> str:
+    """Only these: a key that lies in the same file is not kept."""
+    found = re.findall(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----", pem or "")
+    if pem is not None and not found:
+        raise invalid_value("ca", "has no certificate in PEM (-----BEGIN CERTIFICATE-----)")
+    return "".join(f"{each}\n" for each in found)
+
+
+def _stream_json(view: StreamView) -> dict[str, Any]:
+    spec = view.spec
+    return {
+        "name": view.name,
+        "of": view.owner or None,
+        "to": spec.to,
+        "as": spec.form,
+        "only": "refused" if spec.only_refused else None,
+        "actions": spec.actions,
+        "tenant": spec.tenant,
+        "ca": spec.ca or None,
+        "certificate_secret": spec.certificate_secret or None,
+        "header": spec.header,
+        "header_secret": spec.header_secret or None,
+        "backlog_per_s": spec.backlog_per_s,
+        "changed_at": time_text(view.changed_at),
+        "state": view.state,
+        "problem": view.problem or None,
+        "failing_since": time_text(view.since) if view.since else None,
+        "behind_records": view.behind,
+        "behind_s": round(view.behind_s, 3),
+        "first": view.first,
+        "up_to": view.up_to,
+        "confirmed_up_to": view.confirmed_up_to,
+        "sent": view.sent,
+        "owed": view.owed,
+        "refused": [
+            {"first": each.first, "last": each.last, "count": each.count, "why": each.why}
+            for each in view.refused
+        ],
+        "refused_total": view.refused_total,
+        "gone": view.gone,
+        "gone_total": view.gone_total,
+    }
+
+
+def _ranges(description: str) -> Json:
+    pair = {"type": "array", "items": COUNT, "minItems": 2, "maxItems": 2}
+    return {"type": "array", "items": pair, "description": f"{description}: pairs of first and last number."}
+
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "AuditStreams": object_of({"streams": {"type": "array", "items": ref("AuditStream")}}),
+    "AuditStream": object_of(
+        {
+            "name": TEXT,
+            "of": {**TEXT_OR_NULL, "description": "The tenant whose stream it is; null: the cluster's."},
+            "to": TEXT,
+            "as": {"enum": list(get_args(StreamFormat))},
+            "only": {"enum": ["refused", None]},
+            "actions": {"type": "array", "items": TEXT},
+            "tenant": TEXT_OR_NULL,
+            "ca": TEXT_OR_NULL,
+            "certificate_secret": TEXT_OR_NULL,
+            "header": TEXT,
+            "header_secret": TEXT_OR_NULL,
+            "backlog_per_s": COUNT,
+            "changed_at": TIME,
+            "state": {"enum": list(get_args(StreamState)), "description": "`down` after 30 s of `retrying`."},
+            "problem": TEXT_OR_NULL,
+            "failing_since": TIME_OR_NULL,
+            "behind_records": {**COUNT, "description": "Records that it has not looked at yet."},
+            "behind_s": {**SECONDS, "description": "The age of the oldest of them."},
+            "first": {**COUNT, "description": "The number of the record with which it began."},
+            "up_to": {**COUNT, "description": "It has come to this record, but for what is `owed`."},
+            "confirmed_up_to": {**COUNT, "description": "No record up to this one is sent again."},
+            "sent": {**COUNT, "description": "Different records that the receiver has got."},
+            "owed": _ranges("Its backlog"),
+            "refused": {
+                "type": "array",
+                "items": object_of({"first": COUNT, "last": COUNT, "count": COUNT, "why": TEXT}),
+                "description": "The latest refusals of the receiver: `count` of the records `first` to `last`.",
+            },
+            "refused_total": COUNT,
+            "gone": _ranges("The latest records that nobody had any more"),
+            "gone_total": COUNT,
+        }
+    ),
+}

@@ -1,0 +1,370 @@
+"""The leader runs a feed for each stream, and tells the replicated state how far they are and which are down.
+
+It looks on the node's beat, and proposes only what has changed: where no record is made, streams wake nobody.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, Self
+from weakref import WeakValueDictionary
+
+from node.beat import until_beat
+from node.caller import NODE_SUBJECT, Caller
+from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.coordinator import Coordinator
+from node.errors import ThaiyyalError, Unavailable
+from node.features.audit.streams.destinations import (
+    checked_url_settings,
+    describe_url_refusal,
+    parse_destination,
+)
+from node.features.audit.streams.egress_policy import StreamEgressPolicy
+from node.features.audit.streams.feed import AuditStreamFeed, StreamTiming
+from node.features.audit.streams.formatter import AuditStreamFormatter
+from node.features.audit.streams.http_sink import HttpSink, RequestSizer
+from node.features.audit.streams.sink import AuditSink, SinkConfig, SinkUnavailable
+from node.features.audit.streams.source import AuditStreamSource
+from node.features.audit.streams.state import (
+    STREAMS,
+    AuditStream,
+    AuditStreamSpec,
+    RecordStreamHealth,
+    RecordStreamProgress,
+    StreamKey,
+    stream_label,
+)
+from node.features.audit.streams.syslog import SyslogSink
+from node.features.audit.streams.views import StreamState, StreamView
+from node.language.steps.base import Settings
+from node.language.steps.url_rules import UrlRefused
+from node.worker.connections import resolver
+from node.worker.settings import WorkerSettings
+
+log = logging.getLogger(__name__)
+
+DRAIN_S: Final = 0.5
+LAG_READ_TIMEOUT_S: Final = 2.0
+"""For reading how old the records are that wait; those in an archive may take longer, and are asked for again."""
+
+SecretLookup = Callable[[str, list[str]], dict[str, str]]
+"""See `VaultKeeper.secrets`."""
+
+_managers: Final[WeakValueDictionary[int, AuditStreamManager]] = WeakValueDictionary()
+
+
+def get_stream_manager(leader: Coordinator) -> AuditStreamManager:
+    """For questions, which are given the coordinator only. Raises Unavailable."""
+    found = _managers.get(id(leader))
+    if found is None:
+        raise Unavailable("the node that leads is starting or stopping; ask again")
+    return found
+
+
+@dataclass(slots=True)
+class _RunningFeed:
+    stream: AuditStream  # as it was when the feed was made
+    feed: AuditStreamFeed
+    task: asyncio.Task[None] | None  # not while it is paused
+    oldest: tuple[int, float] = (-1, 0.0)  # a place, and the time of the record behind it
+
+    def matches(self, stream: AuditStream) -> bool:
+        old = self.stream
+        return (old.run, old.revision, old.is_paused) == (stream.run, stream.revision, stream.is_paused)
+
+
+class AuditStreamManager(BackgroundService):
+    """Owner of the feeds of one node."""
+
+    skip_on_witness = True
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(
+            node.coordinator, node.cluster_id, node.worker, node.vault.secrets, lambda: node.watch.term
+        )
+
+    def __init__(
+        self,
+        coordinator: Coordinator | None,
+        cluster_id: str,
+        worker: WorkerSettings,
+        secrets: SecretLookup,
+        term: Callable[[], int],
+        timing: StreamTiming | None = None,
+    ) -> None:
+        self._coordinator = coordinator
+        self._cluster_id = cluster_id
+        self._worker = worker
+        self._secrets = secrets
+        self._term = term
+        self._timing = timing or StreamTiming()
+        self._running: dict[StreamKey, _RunningFeed] = {}
+        self._source: AuditStreamSource | None = None
+        self._wake = asyncio.Event()
+        if coordinator is not None:
+            _managers[id(coordinator)] = self
+
+    def wake(self) -> None:
+        """A stream has changed."""
+        self._wake.set()
+
+    async def run(self) -> None:
+        """See Part."""
+        leader = self._coordinator
+        while leader is not None:
+            await leader.wait_leading()
+            try:
+                async with asyncio.TaskGroup() as group:
+                    await self._lead(leader, group)
+                    for running in self._running.values():
+                        _stop(running)
+            finally:
+                self._running, self._source = {}, None
+            await until_beat(self._timing.poll_s)
+        await super().run()
+
+    async def _lead(self, leader: Coordinator, group: asyncio.TaskGroup) -> None:
+        """For one term."""
+        term, time = self._term(), asyncio.get_running_loop().time
+        self._source = source = AuditStreamSource(leader)
+        commit_due = time() + self._timing.commit_s
+        while leader.is_leading and term == self._term():
+            self._wake.clear()
+            self._reconcile_feeds(leader, source, group)
+            with contextlib.suppress(ThaiyyalError):  # the next look, or the next leader, does it
+                await self._record_health_changes(leader)
+                if self._running and (time() >= commit_due or leader.state.regions.blocks_writes):
+                    commit_due = time() + self._timing.commit_s
+                    await self._commit_progress(leader)
+                    await self._refresh_lag()
+            await until_beat(self._timing.poll_s, unless=self._wake)
+
+    def _reconcile_feeds(
+        self, leader: Coordinator, source: AuditStreamSource, group: asyncio.TaskGroup
+    ) -> None:
+        streams = STREAMS.of(leader.state)
+        for key in self._running.keys() - streams.keys():
+            _stop(self._running.pop(key))
+        for key, stream in streams.items():
+            old, progress = self._running.get(key), stream.progress
+            if old is not None:
+                if old.matches(stream):
+                    continue
+                _stop(old)
+                progress = old.feed.confirmed if old.stream.run == stream.run else progress
+            feed = AuditStreamFeed(
+                stream_label(key),
+                progress,
+                source=source,
+                formatter=AuditStreamFormatter(stream.spec, stream_label(key), self._cluster_id),
+                open_sink=self._sink_factory(stream.spec),
+                backlog_per_s=stream.spec.backlog_per_s,
+                timing=self._timing,
+                is_suspended=lambda: leader.state.regions.blocks_writes,
+            )
+            task = None if stream.is_paused else group.create_task(feed.run(), name="audit stream")
+            self._running[key] = _RunningFeed(stream, feed, task)
+
+    # ---- to receivers -----------------------------------------------------------------------------------------
+
+    def url_settings(self, spec: AuditStreamSpec) -> Settings:
+        """For its addresses. Raises Away."""
+        try:
+            return checked_url_settings(spec, self._worker.language)
+        except UrlRefused as error:
+            raise SinkUnavailable(describe_url_refusal(error)) from None
+
+    def egress_policy(self, spec: AuditStreamSpec) -> StreamEgressPolicy:
+        """No access rule binds what the operator has made."""
+        assert self._coordinator is not None
+        texts = () if spec.by_operator else self._coordinator.state.rights.texts_for(spec.secrets_of)
+        return StreamEgressPolicy(texts, spec.secrets_of, parse_destination(spec.to))
+
+    async def _admit(self, spec: AuditStreamSpec, is_by_proxy: bool) -> list[str] | None:
+        """See Way."""
+        policy, address = self.egress_policy(spec), parse_destination(spec.to)
+        if not policy.is_enforced:
+            return None
+        policy.check_hostname()
+        find = resolver.addresses_behind_proxy if is_by_proxy else resolver.addresses_of
+        found = await find(address.host, address.port, resolver.lookup_addresses)
+        policy.check_addresses(found)
+        resolver.check_addresses(address.host, found, self.url_settings(spec))
+        return found
+
+    def secret(self, spec: AuditStreamSpec, name: str) -> str:
+        """Its value; "" without a name. Raises Away."""
+        try:
+            found = self._secrets(spec.secrets_of, [name]).get(name) if name else ""
+        except ThaiyyalError as error:
+            raise SinkUnavailable(error.message) from None
+        if found is None:
+            text = f"tenant {spec.secrets_of} keeps no secret {name} (a linked one will not do)"
+            raise SinkUnavailable(f"{text}: thaiyyal-node secret set {name}")
+        return found
+
+    def _sink_factory(self, spec: AuditStreamSpec) -> Callable[[], AuditSink]:
+        sizer = RequestSizer()
+
+        def open_sink() -> AuditSink:
+            config = SinkConfig(
+                spec=spec,
+                address=parse_destination(spec.to),
+                url_settings=self.url_settings(spec),
+                proxies=self._worker.proxies,
+                cluster_id=self._cluster_id,
+                secret=lambda name: self.secret(spec, name),
+                admit=partial(self._admit, spec),
+                response_timeout_s=self._timing.answer_s,
+            )
+            return SyslogSink(config) if config.address.protocol == "syslog" else HttpSink(config, sizer)
+
+        return open_sink
+
+    # ---- to the replicated state ------------------------------------------------------------------------------
+
+    async def _record_health_changes(self, leader: Coordinator) -> None:
+        for key, running in list(self._running.items()):
+            stream, feed = STREAMS.of(leader.state).get(key), running.feed
+            if stream is None or not running.matches(stream):
+                continue
+            since, caller = feed.failing_since, Caller(NODE_SUBJECT, key[0], "", "")
+            if stream.down_since and feed.has_succeeded:
+                await leader.propose(RecordStreamHealth(*key, 0.0), caller=caller)
+                log.info(
+                    "a stream is up again", extra={"event": "audit.stream_up", "stream": stream_label(key)}
+                )
+            elif (
+                not stream.down_since and 0 < since <= leader.cluster_clock.now() - self._timing.down_after_s
+            ):
+                fields = {"event": "audit.stream_down", "stream": stream_label(key), "error": feed.problem}
+                await leader.propose(RecordStreamHealth(*key, since, feed.problem), caller=caller)
+                log.warning("a stream is down; it is tried again", extra=fields)
+
+    async def _commit_progress(self, leader: Coordinator) -> None:
+        streams = STREAMS.of(leader.state)
+        moves = [
+            RecordStreamProgress(*key, running.stream.run, running.feed.confirmed)
+            for key, running in self._running.items()
+            if key in streams and streams[key].progress != running.feed.confirmed
+        ]
+        for outcome in await asyncio.gather(*map(leader.propose, moves), return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
+
+    def unrecorded_sends(self) -> str:
+        """See Part."""
+        streams = STREAMS.of(self._coordinator.state) if self._coordinator is not None else {}
+        for key, running in self._running.items():
+            feed = running.feed
+            if key in streams and (feed.is_sending or streams[key].progress != feed.confirmed):
+                self.wake()
+                return f"the audit stream {stream_label(key)}"
+        return ""
+
+    async def drain(self) -> None:
+        """See Part."""
+        if self._coordinator is not None and self._coordinator.is_leading:
+            with contextlib.suppress(TimeoutError, ThaiyyalError):
+                async with asyncio.timeout(DRAIN_S):
+                    await self._commit_progress(self._coordinator)
+
+    # ---- to people --------------------------------------------------------------------------------------------
+
+    async def views(self, include: Callable[[StreamKey], bool]) -> list[StreamView]:
+        """The cluster's first, then by tenant; by name."""
+        await self._refresh_lag(include)
+        return self._views(include)
+
+    def figures(self) -> dict[str, Any]:
+        """See Part."""
+        if self._source is None:
+            return {}
+        views = {stream_label((view.owner, view.name)): view for view in self._views(lambda key: True)}
+        return {
+            "down": {name: view.state == "down" for name, view in views.items()},
+            "paused": {name: view.state == "paused" for name, view in views.items()},
+            **{
+                figure: {name: getattr(view, figure) for name, view in views.items()}
+                for figure in ("behind", "behind_s", "refused_total", "gone_total")
+            },
+        }
+
+    async def _refresh_lag(self, include: Callable[[StreamKey], bool] = lambda key: True) -> None:
+        source = self._source
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LAG_READ_TIMEOUT_S):
+                for key, running in list(self._running.items()):
+                    position = running.feed.sent.complete_up_to
+                    if source and include(key) and running.oldest[0] != position < source.head_number:
+                        # a damaged record or store: the feed tells of it, and it must not end the node
+                        with contextlib.suppress(Exception):
+                            at = await source.time_after(position)
+                            running.oldest = (-1, 0.0) if at is None else (position, at)
+
+    def _views(self, include: Callable[[StreamKey], bool]) -> list[StreamView]:
+        leader = self._coordinator
+        assert leader is not None
+        streams = STREAMS.of(leader.state)
+        return [self._view(leader, key, streams[key]) for key in sorted(streams) if include(key)]
+
+    def _view(self, leader: Coordinator, key: StreamKey, stream: AuditStream) -> StreamView:
+        running = self._running.get(key)
+        running = running if running is not None and running.stream.run == stream.run else None
+        sent, confirmed = (running.feed.sent, running.feed.confirmed) if running else (stream.progress,) * 2
+        state, problem, since = _state_of(
+            stream, running.feed if running and running.matches(stream) else None
+        )
+        behind, (position, oldest_at) = (
+            sent.lag(leader.state.audit.number),
+            running.oldest if running else (-1, 0),
+        )
+        is_aged = (
+            oldest_at and behind and (position == sent.complete_up_to or behind > self._timing.in_order_max)
+        )
+        return StreamView(
+            owner=key[0],
+            name=key[1],
+            spec=stream.spec,
+            changed_at=stream.changed_at,
+            state=state,
+            problem=problem,
+            since=since,
+            behind=behind,
+            behind_s=max(0.0, leader.cluster_clock.now() - oldest_at) if is_aged else 0.0,
+            first=sent.began + 1,
+            up_to=sent.up_to,
+            confirmed_up_to=confirmed.complete_up_to,
+            sent=sent.sent,
+            owed=sent.owed,
+            refused=sent.refused,
+            refused_total=sent.refused_total,
+            gone=sent.gone,
+            gone_total=sent.gone_total,
+        )
+
+
+def _state_of(stream: AuditStream, feed: AuditStreamFeed | None) -> tuple[StreamState, str, float]:
+    """With its problem, and since when it fails."""
+    if stream.is_paused:
+        return "paused", "", 0.0
+    if feed is not None and feed.has_succeeded:
+        return "up", feed.backlog_problem, 0.0
+    problem = "" if feed is None else feed.problem
+    if stream.down_since and (problem or stream.changed_at < stream.down_since):
+        return "down", problem or stream.problem, stream.down_since
+    return (
+        ("retrying", problem, feed.failing_since) if feed is not None and problem else ("starting", "", 0.0)
+    )
+
+
+def _stop(running: _RunningFeed) -> None:
+    if running.task is not None:
+        running.task.cancel()

@@ -1,0 +1,111 @@
+"""Where a stream goes, and whether it may."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal, NamedTuple
+from urllib.parse import urlsplit
+
+from node.features.audit.streams.state import AuditStreamSpec
+from node.language.steps.base import Settings
+from node.language.steps.url_rules import UrlRefused, check_host, parse_address
+
+StreamProtocol = Literal["syslog", "lines", "otlp"]
+
+_SCHEMES: Final[dict[str, tuple[StreamProtocol, bool, int]]] = {
+    "syslog+tls": ("syslog", True, 6514),
+    "https": ("lines", True, 443),
+    "http": ("lines", False, 80),
+    "otlp": ("otlp", True, 4318),
+    "otlp+http": ("otlp", False, 4318),
+}
+"""What is spoken, whether over TLS, and the usual port."""
+_NAME: Final = re.compile(r"([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}\.?")
+_OPERATOR_SETTINGS: Final = Settings(
+    allow_http=True, allow_localhost=True, allow_private_ips=True, allow_link_local=True
+)
+_OPTIONS: Final = {
+    "localhost addresses": "is on the node's own machine, and the nodes run without --allow-localhost",
+    "private IP": "is private, and the nodes run without --allow-private",
+}
+
+
+class StreamDestination(NamedTuple):
+    """`rest`: path and query."""
+
+    scheme: str
+    protocol: StreamProtocol
+    has_tls: bool
+    host: str
+    port: int
+    path_and_query: str
+
+    @property
+    def origin(self) -> str:
+        """Without what may be a secret."""
+        return f"{self.scheme}://{self.authority}"
+
+    @property
+    def url(self) -> str:
+        """What is posted to."""
+        is_default_port = self.port == (443 if self.has_tls else 80)
+        authority = self.authority.rpartition(":")[0] if is_default_port else self.authority
+        rest = (
+            "/v1/logs"
+            if self.protocol == "otlp" and self.path_and_query in ("", "/")
+            else self.path_and_query
+        )
+        return f"{'https' if self.has_tls else 'http'}://{authority}{rest}"
+
+    @property
+    def is_loopback(self) -> bool:
+        """Does what is sent there stay on the machine?"""
+        literal = parse_address(self.host)
+        return self.host == "localhost" or (literal is not None and literal.is_loopback)
+
+    @property
+    def authority(self) -> str:
+        """Host and port."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def parse_destination(text: str) -> StreamDestination:
+    """Raises ValueError, whose text follows the name of the field and repeats nothing of it."""
+    if not (text.isascii() and text.isprintable()) or " " in text:
+        raise ValueError("has spaces, or characters that are not ASCII; write them as in a URL")
+    scheme = text.partition("://")[0].lower()
+    if scheme not in _SCHEMES or "://" not in text:
+        raise ValueError(f"begins with one of {', '.join(f'{each}://' for each in _SCHEMES)}")
+    protocol, has_tls, default_port = _SCHEMES[scheme]
+    try:
+        parts = urlsplit(text)
+        host, port = parts.hostname or "", default_port if parts.port is None else parts.port
+    except ValueError:
+        host, port = "", 0
+    if not port or len(host) > 253 or not (_NAME.fullmatch(host) or parse_address(host) is not None):
+        raise ValueError(f"needs a host, and a port from 1 to 65535 or none: {scheme}://siem.example.org")
+    if parts.username is not None:
+        raise ValueError("has a user or a password, which admins could read; give a header from a secret")
+    rest = parts.path + (f"?{parts.query}" if parts.query else "")
+    if protocol == "syslog" and rest not in ("", "/"):
+        raise ValueError("has a path, which syslog knows nothing of")
+    return StreamDestination(scheme, protocol, has_tls, host, port, rest)
+
+
+def checked_url_settings(spec: AuditStreamSpec, step_settings: Settings) -> Settings:
+    """By which its addresses are checked, also those that its name leads to. Raises UrlRefused."""
+    rules = _OPERATOR_SETTINGS if spec.by_operator else step_settings
+    if not rules.allow_http:
+        raise UrlRefused("the nodes run without --allow-http")
+    check_host(parse_destination(spec.to).host, rules)
+    return rules
+
+
+def describe_url_refusal(error: Exception) -> str:
+    """Of UrlRefused, with the option that is missing."""
+    reason = next(
+        (f"its address {text}" for part, text in _OPTIONS.items() if part in str(error)), str(error)
+    )
+    return (
+        f"{reason} (streams of tenants reach what `http` steps may; the cluster's operator can make others)"
+    )

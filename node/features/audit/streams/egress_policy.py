@@ -1,0 +1,57 @@
+"""The access rules about connections (node/rights/steps.py), as they bind a stream that a tenant has made."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Final
+
+from node.authorization.evaluator import AuthorizationDecision
+from node.authorization.step_evaluator import StepPolicyEvaluator, StepPrincipal, denial_reason
+from node.features.audit.streams.destinations import StreamDestination
+from node.features.audit.streams.sink import SinkUnavailable
+from node.features.audit.streams.state import all_tenant_streams_max
+from node.worker.connections.resolver import is_public
+
+WORKFLOW: Final = "audit:streams"
+"""In whose name streams ask. A workflow that is registered under it has their permits."""
+
+_cached_evaluator: Final = lru_cache(maxsize=all_tenant_streams_max)(StepPolicyEvaluator)
+
+
+class StreamEgressPolicy:
+    """Of one stream, by the rules of this moment."""
+
+    def __init__(self, texts: tuple[str, ...], tenant: str, address: StreamDestination) -> None:
+        self._evaluator = _cached_evaluator(texts)
+        self._principal = StepPrincipal(tenant, WORKFLOW, "send")
+        self._address = address
+
+    @property
+    def is_enforced(self) -> bool:
+        """Does a rule name connections?"""
+        return "connect" in self._evaluator.restricted_actions
+
+    def check_hostname(self) -> None:
+        """Before it is looked up: is it refused, whether it is public or not? Raises Away."""
+        if self._verdict(is_public=False).answer != "yes":
+            self._check(self._verdict(is_public=True))
+
+    def check_addresses(self, addresses: Sequence[str]) -> None:
+        """That its name leads to; without any it may be public or not. Raises Away."""
+        for each in set(map(is_public, addresses)) or (True, False):
+            self._check(self._verdict(is_public=each))
+        for address in addresses:
+            self._check(self._evaluator.denial_for_address(self._principal, address, self._address.port))
+
+    def _verdict(self, *, is_public: bool) -> AuthorizationDecision:
+        return self._evaluator.decide(
+            self._principal, "connect", self._address.authority, is_public=is_public
+        )
+
+    def _check(self, verdict: AuthorizationDecision | None) -> None:
+        if verdict is not None and verdict.answer != "yes":
+            text = f"it may not connect to {self._address.authority}: {denial_reason(verdict)}"
+            raise SinkUnavailable(
+                f'{text} (to the access rules, streams of tenants are Workflow::"{WORKFLOW}")'
+            )

@@ -1,0 +1,228 @@
+"""One stream on the node that leads: read, shape, send, and know what has arrived.
+
+    sent        what was handed to the receiver. Marks say this, and so does `behind`.
+    confirmed   what it is known to have. This is replicated, and after any failure `sent` goes back to it.
+
+What is new goes first. When a receiver is back, a long way to the head of the log becomes backlog, which gets the time
+that is left, at a bounded rate. Records are shaped in slices, between which the loop does its other work: a thread
+would hold the interpreter's lock for longer than a slice takes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from node.beat import BEAT_S, until_beat
+from node.coordinator.audit_log.reader import AuditRecordRange
+from node.errors import ThaiyyalError
+from node.features.audit.streams.formatter import AuditStreamFormatter
+from node.features.audit.streams.progress import StreamProgress
+from node.features.audit.streams.sink import AuditSink, SinkUnavailable, in_flight_bytes_max
+from node.features.audit.streams.source import AuditStreamSource
+
+log = logging.getLogger(__name__)
+
+_SLICE: Final = 200
+"""Records that are shaped in one turn of the loop: 0.3 ms, and 2 ms as OCSF."""
+_FULL_READ_RECORDS: Final = 200
+"""After a read with so many records more may be waiting; else the next flush of the store brings them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StreamTiming:
+    """Of all streams."""
+
+    poll_s: float = BEAT_S  # for new records: the store is flushed as often
+    mark_s: float = 60.0
+    resend_s: float = 60.0  # what syslog's receiver has read it may keep in memory for a while
+    settle_s: float = 15.0  # between asking whether it has; less than proxies leave a quiet connection open
+    answer_s: float = 30.0  # for a request, a connection, or a part of a write
+    retry_s: float = 1.0  # after the first failure, then twice as long each time
+    retry_s_max: float = 30.0
+    down_after_s: float = 30.0  # a shorter failure is not worth a record
+    commit_s: float = 10.0  # between entries of the log for places; a new leader sends so much again
+    in_order_max: int = 10_000  # records behind which what is new may wait when a receiver is back
+
+
+class AuditStreamFeed:
+    """Owner of how far a stream is. `run` may be cancelled at any time."""
+
+    def __init__(
+        self,
+        name: str,
+        progress: StreamProgress,
+        *,
+        source: AuditStreamSource,
+        formatter: AuditStreamFormatter,
+        open_sink: Callable[[], AuditSink],
+        backlog_per_s: int,
+        timing: StreamTiming,
+        is_suspended: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """`open_outlet` raises Away. While it `is_held` it begins to send no records."""
+        self.sent = self.confirmed = progress
+        self.has_succeeded = False
+        """Since the start, or since its last failure."""
+        self.failing_since = 0.0
+        """Cluster time; 0 while it is not."""
+        self.problem = ""
+        self.backlog_problem = ""
+        self.is_sending = False
+        self._is_suspended = is_suspended
+        self._name = name
+        self._source = source
+        self._formatter = formatter
+        self._open_sink = open_sink
+        self._backlog_per_s = backlog_per_s
+        self._timing = timing
+        self._time = asyncio.get_running_loop().time
+        self._read_by_receiver: deque[tuple[float, StreamProgress]] = deque()
+        self._backlog_due = 0.0
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        pause_s = self._timing.retry_s
+        while True:
+            try:
+                await self._serve()
+            except SinkUnavailable as error:
+                problem, retry_after_s = error.text, error.retry_after_s
+            except ThaiyyalError as error:
+                problem, retry_after_s = f"the audit log cannot be read: {error.message}", 0.0
+            except Exception:  # no answer of a receiver may end one leader after the other
+                log.exception(
+                    "a stream has failed", extra={"event": "audit.stream_fault", "stream": self._name}
+                )
+                problem, retry_after_s = "a fault of ours; the leader's log has it", 0.0
+            pause_s = (
+                self._timing.retry_s if self.has_succeeded else min(2 * pause_s, self._timing.retry_s_max)
+            )
+            self.sent, self.has_succeeded, self.problem = self.confirmed, False, problem
+            self.failing_since = self.failing_since or self._source.now()
+            self._read_by_receiver.clear()
+            await asyncio.sleep(max(retry_after_s, pause_s * random.uniform(0.5, 1.0)))  # noqa: S311 - no secret
+
+    async def _serve(self) -> None:
+        """With one outlet, until that fails."""
+        sink = self._open_sink()
+        try:
+            await self._start(sink)
+            timing = self._timing
+            mark_due, settle_due = self._time() + timing.mark_s, self._time() + timing.settle_s
+            while True:
+                sink.check()
+                while self._is_suspended():
+                    await until_beat(timing.poll_s)
+                self.is_sending = True
+                has_more = await self._send_new(sink)
+                finished_backlog = not has_more and await self._send_backlog(sink)
+                self.is_sending = False
+                self.has_succeeded, self.failing_since, self.problem = True, 0.0, ""
+                soon = self._time() + timing.poll_s / 2
+                if finished_backlog or mark_due <= soon:
+                    mark_due = self._time() + timing.mark_s
+                    await sink.send_mark(self._mark(sink))
+                if settle_due <= soon and self.sent != self.confirmed:
+                    settle_due = self._time() + timing.settle_s
+                    await self._settle(sink)
+                if not has_more:
+                    await self._wait_for_work()
+        finally:
+            self.is_sending = False
+            await sink.close()
+
+    async def _start(self, sink: AuditSink) -> None:
+        await sink.send_mark(self._mark(sink))
+        await sink.settle()
+        if self._source.head_number - self.sent.up_to > self._timing.in_order_max:
+            head = await self._source.head()
+            self._update_progress(sink, self.sent.skip_to(head.number, head.hash))
+        elif not self.failing_since:
+            await self._source.head()  # who has just made it learns at once whether records are taken
+
+    async def _wait_for_work(self) -> None:
+        wait_s = self._backlog_due - self._time()
+        if self.sent.owed and wait_s < self._timing.poll_s:
+            await asyncio.sleep(max(0.0, wait_s))
+        else:
+            await until_beat(self._timing.poll_s)
+
+    async def _send_new(self, sink: AuditSink) -> bool:
+        """Is there more at once?"""
+        after = self.sent.up_to
+        if self._source.head_number <= after:
+            return False
+        read = await self._source.read_new(after)
+        if not read.texts and read.start.number <= after:
+            return False
+        progress = await self._send(sink, read, self.sent.with_lost(after + 1, read.start.number))
+        self._update_progress(sink, progress.advance_to(read.end.number, read.end.hash))
+        return len(read.texts) >= _FULL_READ_RECORDS
+
+    async def _send_backlog(self, sink: AuditSink) -> bool:
+        """Was that the end of the backlog?"""
+        if not self.sent.owed or self._time() < self._backlog_due - self._timing.poll_s / 100:
+            return False
+        (first, last), started_at = self.sent.owed[0], self._time()
+        try:
+            read = await self._source.read_backlog(first - 1, min(last, first - 1 + self._backlog_per_s))
+        except ThaiyyalError as error:  # an archive that is away holds up nothing that is new
+            self.backlog_problem = f"its backlog cannot be read: {error.message}"
+            self._backlog_due = self._time() + self._timing.retry_s_max
+            return False
+        self.backlog_problem = ""
+        progress = await self._send(sink, read, self.sent.with_lost(first, min(last, read.start.number)))
+        self._update_progress(sink, progress.advance_backlog_to(max(first - 1, read.end.number)))
+        share_s = len(read.texts) / self._backlog_per_s if read.end.number >= first else self._timing.poll_s
+        self._backlog_due = started_at + share_s
+        return not self.sent.owed
+
+    async def _send(
+        self, sink: AuditSink, read: AuditRecordRange, progress: StreamProgress
+    ) -> StreamProgress:
+        texts: list[bytes] = []
+        messages: list[bytes] = []
+        size = 0
+        for start in range(0, len(read.texts), _SLICE):
+            if start:
+                await asyncio.sleep(0)
+            chosen = self._formatter.select(read.texts[start : start + _SLICE])
+            framed = sink.frame_records(chosen, self._formatter.format_records(chosen))
+            more = sum(map(len, framed)) + len(framed)
+            if size + more > in_flight_bytes_max:
+                progress = await self._send_batch(sink, texts, messages, progress)
+                texts, messages, size = [], [], 0
+            texts += chosen
+            messages += framed
+            size += more
+        return await self._send_batch(sink, texts, messages, progress)
+
+    async def _send_batch(
+        self, sink: AuditSink, texts: Sequence[bytes], messages: Sequence[bytes], progress: StreamProgress
+    ) -> StreamProgress:
+        if not texts:
+            return progress
+        return progress.with_sent(len(texts), await sink.send(texts, messages, lambda: self._mark(sink)))
+
+    def _update_progress(self, sink: AuditSink, progress: StreamProgress) -> None:
+        self.sent = progress
+        if sink.confirms:
+            self.confirmed = progress
+
+    async def _settle(self, sink: AuditSink) -> None:
+        """What syslog's receiver had read a minute ago counts, if it still reads."""
+        started_at, waiting = self._time(), self._read_by_receiver
+        await sink.settle()
+        waiting.append((started_at, self.sent))
+        while waiting and waiting[0][0] + self._timing.resend_s - self._timing.poll_s <= started_at:
+            self.confirmed = waiting.popleft()[1]
+
+    def _mark(self, sink: AuditSink) -> bytes:
+        at = int(self._source.now() * 1000)
+        return sink.frame_mark(at, self._formatter.format_mark(self.sent, at))

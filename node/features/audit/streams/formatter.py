@@ -1,0 +1,83 @@
+"""Which records a stream has, and what it says of them. Pure.
+
+Canonical texts (state/audit_records.py) begin with number and time, and a quote inside a value is escaped. So a field
+is found by its bytes, and no record is decoded unless it goes as OCSF.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from itertools import compress
+from typing import Final
+
+from msgspec.json import encode
+
+from node.coordinator.state.audit.audit_records import DONE, REPEATED, record_of
+from node.features.audit.streams import ocsf
+from node.features.audit.streams.progress import StreamProgress
+from node.features.audit.streams.state import AuditStreamSpec
+
+_REFUSAL: Final = re.compile(b',"outcome":(?!%b|%b)' % (encode(DONE), encode(REPEATED))).search
+_NUMBER_AT: Final = len(b'{"number":')
+
+
+def parse_record_number(text: bytes) -> int:
+    """Of a record."""
+    return int(text[_NUMBER_AT : text.index(b",")])
+
+
+def parse_record_time(text: bytes) -> int:
+    """Of a record, in milliseconds."""
+    return int(text.split(b",", 2)[1][len(b'"at":') :])
+
+
+def are_refusals(texts: Sequence[bytes]) -> list[bool]:
+    """Of each record: was its call denied or refused? As a rule none was, which one search tells."""
+    if _REFUSAL(b"".join(texts)) is None:
+        return [False] * len(texts)
+    return [_REFUSAL(text) is not None for text in texts]
+
+
+class AuditStreamFormatter:
+    """Of one stream."""
+
+    def __init__(self, spec: AuditStreamSpec, name: str, cluster_id: str) -> None:
+        self._spec = spec
+        self._name = name
+        self._cluster_id = cluster_id
+        self._ocsf = ocsf.OcsfEncoder(cluster_id) if spec.form == "ocsf" else None
+        patterns = [] if spec.tenant is None else [re.escape(b',"tenant":%b,' % encode(spec.tenant))]
+        if spec.actions:
+            patterns.append(b',"action":(?:%b)' % b"|".join(re.escape(encode(one)) for one in spec.actions))
+        self._searches = [re.compile(pattern).search for pattern in patterns]
+
+    def select(self, texts: Sequence[bytes]) -> Sequence[bytes]:
+        """Those that pass its filter."""
+        for search in self._searches:
+            texts = list(filter(search, texts))
+        return list(compress(texts, are_refusals(texts))) if self._spec.only_refused else texts
+
+    def format_records(self, texts: Sequence[bytes]) -> Sequence[bytes]:
+        """One line of JSON for each."""
+        if self._ocsf is None:
+            return texts
+        return [self._ocsf.encode_record(record_of(text)) for text in texts]
+
+    def format_mark(self, progress: StreamProgress, at: int) -> bytes:
+        """What the receiver should have by now."""
+        mark = {
+            "cluster": self._cluster_id,
+            "stream": self._name,
+            "at": at,
+            "first": progress.began + 1,
+            "up_to": progress.up_to,
+            "hash": progress.hash.hex(),
+            "sent": progress.sent,
+            "owed": progress.owed,
+            "refused": [(each.first, each.last) for each in progress.refused],
+            "refused_total": progress.refused_total,
+            "gone": progress.gone,
+            "gone_total": progress.gone_total,
+        }
+        return encode({"mark": mark}) if self._ocsf is None else self._ocsf.encode_mark(at, mark)

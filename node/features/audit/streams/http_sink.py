@@ -1,0 +1,245 @@
+"""Records by POST: as lines of JSON, or to an OpenTelemetry collector. A status of 2xx confirms them.
+
+A request that is refused for what it has is halved until the records are found that the receiver does not want. They
+count as refused when it takes something else, and refuses them once more. One that takes nothing is set up wrongly, or
+has a bad moment: then the stream waits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from itertools import accumulate
+from typing import Final
+
+from node.features.audit.streams import otlp_logs
+from node.features.audit.streams.destinations import describe_url_refusal
+from node.features.audit.streams.formatter import parse_record_number
+from node.features.audit.streams.progress import RejectedRecords
+from node.features.audit.streams.sink import (
+    SinkConfig,
+    SinkUnavailable,
+    describe_connection_error,
+    in_flight_bytes_max,
+    sanitize_response,
+    tls_context,
+)
+from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse
+from node.language.steps.retry_after import retry_after_s
+from node.worker.http_steps.client import AiohttpClient
+
+retry_after_s_max: Final = 3600.0
+"""That a receiver may ask for by `Retry-After`."""
+_CONTENT_REJECTIONS: Final = frozenset({400, 413, 422})
+_TOO_LARGE: Final = 413
+_TOO_MANY: Final = 429
+_WAITS_MAX: Final = 3
+"""Answers of 429 to one request that are waited out; so what went before it is not sent again."""
+_SUSPECTS_MAX: Final = 8
+"""Records that are refused before it is asked whether the receiver takes anything."""
+_BYTES_MAX: Final = in_flight_bytes_max - 1000  # room for what is around the messages
+_BYTES_MIN: Final = 16_000
+_GROW_AFTER: Final = 100  # requests that were taken
+_RESPONSE_BYTES_MAX: Final = 1 << 20
+_READABLE_ERROR_PREFIXES: Final = ("the proxy", "malformed HTTP", "response too large")  # by the client
+
+
+class RequestSizer:
+    """How large requests to a receiver are: halved when one is too large or takes too long, and slowly doubled. It
+    outlasts the outlets of a stream."""
+
+    def __init__(self) -> None:
+        self.size = _BYTES_MAX
+        self._successes = 0
+
+    def shrink(self, size: int) -> None:
+        """A request of this size was."""
+        if size > _BYTES_MIN:
+            self.size, self._successes = max(_BYTES_MIN, min(self.size, size // 2)), 0
+
+    def record_success(self) -> None:
+        """A request was."""
+        self._successes += 1
+        if self._successes % _GROW_AFTER == 0:
+            self.size = min(_BYTES_MAX, 2 * self.size)
+
+
+class HttpSink:
+    """See Outlet."""
+
+    confirms = True
+
+    def __init__(self, config: SinkConfig, sizer: RequestSizer) -> None:
+        self._config = config
+        self._sizer = sizer
+        self._is_otlp = config.address.protocol == "otlp"
+        self._client: AiohttpClient | None = None
+        self._certificate = ""
+        self._secret = ""
+
+    def frame_records(self, texts: Sequence[bytes], bodies: Sequence[bytes]) -> Sequence[bytes]:
+        """See Outlet."""
+        return otlp_logs.encode_records(texts, bodies) if self._is_otlp else bodies
+
+    def frame_mark(self, at: int, body: bytes) -> bytes:
+        """See Outlet."""
+        return otlp_logs.encode_mark(at, body) if self._is_otlp else body
+
+    async def send(
+        self, texts: Sequence[bytes], messages: Sequence[bytes], mark: Callable[[], bytes]
+    ) -> list[RejectedRecords]:
+        """See Outlet."""
+        refused: list[RejectedRecords] = []
+        suspects: list[int] = []
+        pending, accepted = [(0, len(messages))], b""
+        while pending:
+            start, end = pending.pop()
+            fitting = start + self._count_fitting(messages[start:end])
+            if fitting < end:
+                pending.append((fitting, end))
+                end = fitting
+            response = await self._post(messages[start:end])
+            if response.status not in _CONTENT_REJECTIONS:
+                accepted = messages[start]
+                refused += self._refusals(response, texts[start:end])
+            elif end - start > 1:
+                pending += [((start + end) // 2, end), (start, (start + end) // 2)]
+            else:
+                suspects.append(start)
+            if suspects and (len(suspects) >= _SUSPECTS_MAX or not pending):
+                await self._probe_receiver(mark(), accepted)
+                for at in suspects:
+                    refused += self._refusals(await self._post([messages[at]]), [texts[at]])
+                suspects = []
+        return refused
+
+    async def _probe_receiver(self, mark: bytes, accepted: bytes) -> None:
+        """`taken`: a record that it has taken before, if there is one; some receivers know no marks. Raises Away."""
+        for message in filter(None, (mark, accepted)):
+            response = await self._post([message])
+            if response.status not in _CONTENT_REJECTIONS:
+                return
+        raise SinkUnavailable(f"it takes neither records nor a mark: {self._describe_response(response)}")
+
+    def _refusals(self, response: HttpResponse, texts: Sequence[bytes]) -> list[RejectedRecords]:
+        """What a collector rejects in a success is not sent again: its protocol forbids that."""
+        if response.status in _CONTENT_REJECTIONS:
+            count, reason = len(texts), self._describe_response(response)
+        else:
+            count, reason = otlp_logs.parse_rejections(response.body) if self._is_otlp else (0, "")
+        first, last = parse_record_number(texts[0]), parse_record_number(texts[-1])
+        return [RejectedRecords(first, last, min(count, len(texts)), self._sanitize(reason))] if count else []
+
+    def _count_fitting(self, messages: Sequence[bytes]) -> int:
+        """How many go into a request; one at least. A byte is for the end of each line."""
+        if sum(map(len, messages)) + len(messages) <= self._sizer.size:
+            return len(messages)
+        return max(1, bisect_right(list(accumulate(len(each) + 1 for each in messages)), self._sizer.size))
+
+    async def send_mark(self, message: bytes) -> None:
+        """See Outlet. A receiver that knows records only may refuse it."""
+        await self._post([message])
+
+    def check(self) -> None:
+        """See Outlet."""
+
+    async def settle(self) -> None:
+        """See Outlet."""
+
+    async def close(self) -> None:
+        """See Outlet."""
+        client, self._client = self._client, None
+        if client is not None:
+            await client.close()
+
+    async def _post(self, messages: Sequence[bytes]) -> HttpResponse:
+        """A success, or a refusal for what was sent. Raises Away."""
+        config = self._config
+        body = (
+            otlp_logs.encode_request(config.cluster_id, messages)
+            if self._is_otlp
+            else b"\n".join([*messages, b""])
+        )
+        for waits in range(_WAITS_MAX + 1):
+            response = await self._request(body)
+            delay_s = min(retry_after_s(response.headers, lambda: datetime.now(UTC)), retry_after_s_max)
+            if response.status != _TOO_MANY or delay_s > config.response_timeout_s or waits == _WAITS_MAX:
+                break
+            await asyncio.sleep(delay_s or 2**waits)
+        if response.status == _TOO_LARGE and len(messages) > 1:
+            self._sizer.shrink(len(body))
+        elif 200 <= response.status < 300:
+            self._sizer.record_success()
+        elif response.status not in _CONTENT_REJECTIONS:
+            raise SinkUnavailable(f"it answers with {self._describe_response(response)}", delay_s)
+        return response
+
+    async def _request(self, body: bytes) -> HttpResponse:
+        config, client = self._config, await self._ensure_client()
+        headers = {
+            "Content-Type": "application/x-protobuf" if self._is_otlp else "application/x-ndjson",
+            "X-Thaiyyal-Cluster": config.cluster_id,
+        }
+        self._secret = config.secret(config.spec.header_secret).strip()
+        if not self._secret.isprintable():
+            raise SinkUnavailable(f"the secret {config.spec.header_secret} is not one line, as a header is")
+        if self._secret:
+            headers[config.spec.header] = self._secret
+        request = HttpRequest(
+            "POST",
+            config.address.url,
+            config.url_settings,
+            headers,
+            body,
+            2 * config.response_timeout_s,
+            0,
+            _RESPONSE_BYTES_MAX,
+            True,
+        )
+        try:
+            async with asyncio.timeout(config.response_timeout_s):
+                return await client(request, self._admit)
+        except TimeoutError:
+            self._sizer.shrink(len(body))
+            raise SinkUnavailable(f"it has not answered for {config.response_timeout_s:g} s") from None
+        except HttpFailed as error:
+            raise SinkUnavailable(self._describe_failure(error)) from None
+
+    async def _ensure_client(self) -> AiohttpClient:
+        config = self._config
+        certificate = config.secret(config.spec.certificate_secret)
+        if self._client is None or certificate != self._certificate:
+            await self.close()
+            tls: object = True
+            try:
+                if config.address.has_tls:
+                    tls = await asyncio.to_thread(tls_context, config.spec.ca, certificate)
+            except ValueError as error:
+                raise SinkUnavailable(str(error)) from None
+            self._client, self._certificate = AiohttpClient(ssl=tls, proxies=config.proxies), certificate
+        return self._client
+
+    async def _admit(self, scheme: str, host: str, port: int) -> list[str] | None:
+        return await self._config.admit(bool(self._config.proxies.for_host(scheme, host, port)))
+
+    def _sanitize(self, text: str) -> str:
+        return sanitize_response(text, self._secret, self._config.address.path_and_query)
+
+    def _describe_response(self, response: HttpResponse) -> str:
+        text = self._sanitize(response.body[:100_000].decode("utf-8", "replace"))
+        return f"status {response.status}" + (f" ({text})" if text else "")
+
+    def _describe_failure(self, error: HttpFailed) -> str:
+        """Without the address, whose path may be a secret."""
+        if error.text.startswith("URL validation failed"):
+            return describe_url_refusal(error)
+        text = error.text.partition('": ')[2] or error.text
+        if text.startswith("too many redirects"):
+            return "it answers with a redirect, which is not followed; give the stream that address"
+        if text.startswith(_READABLE_ERROR_PREFIXES):
+            return self._sanitize(text)
+        config = self._config
+        lacks_one = config.address.has_tls and not config.spec.certificate_secret
+        return describe_connection_error(error, may_lack_certificate=lacks_one)

@@ -1,0 +1,121 @@
+"""What is asked about streams: `/v1/audit/streams`. Whose they are, and who may, the routes have decided."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from node.caller import current_caller
+from node.cluster.rpc.queries import Mutation, Query
+from node.errors import NotFound, RequestInvalid
+from node.features.audit.streams import state
+from node.features.audit.streams.background import get_stream_manager
+from node.features.audit.streams.destinations import parse_destination
+from node.features.audit.streams.sink import SinkUnavailable, tls_context
+from node.features.audit.streams.state import AuditStreamSpec, StreamKey, unknown_stream_message
+from node.features.audit.streams.views import StreamView
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class ListAuditStreams(Query[list[StreamView]], frozen=True, tag=1):
+    """Those of an owner; None: all."""
+
+    method = "engine.audit_streams"
+    asked_by = "any node"
+    owner: str | None
+
+    async def execute(self, leader: Coordinator) -> list[StreamView]:
+        return await get_stream_manager(leader).views(lambda key: self.owner in (None, key[0]))
+
+
+class GetAuditStream(Query[StreamView], frozen=True, tag=2):
+    """Raises NotFound."""
+
+    method = "engine.audit_streams"
+    asked_by = "any node"
+    owner: str
+    name: str
+
+    async def execute(self, leader: Coordinator) -> StreamView:
+        return await _view(leader, (self.owner, self.name))
+
+
+class PutAuditStreamRequest(Mutation[StreamView], frozen=True, tag=230):
+    """`since`: Unix seconds from which on it has the records. Raises RequestInvalid, Conflict."""
+
+    asked_by = "any node"
+    owner: str
+    name: str
+    spec: AuditStreamSpec
+    since: float | None = None
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> StreamView:
+        leader.check_level(state.LEVEL)
+        manager, spec = get_stream_manager(leader), self.spec
+        try:
+            manager.url_settings(spec)
+            manager.egress_policy(spec).check_hostname()
+            manager.secret(spec, spec.header_secret)
+            if spec.ca or spec.certificate_secret:
+                await asyncio.to_thread(tls_context, spec.ca, manager.secret(spec, spec.certificate_secret))
+        except (SinkUnavailable, ValueError) as error:
+            raise RequestInvalid(
+                f"this stream could not work: {error}", code="invalid_value", status=400
+            ) from None
+        after = None
+        if self.since is not None:
+            await leader.audit_log.head()
+            after = (await leader.audit_log.between(self.since * 1000, 0))[0]
+        origin = parse_destination(spec.to).origin
+        await _propose(leader, state.PutStream(self.owner, self.name, spec, origin, after))
+        return await _view(leader, (self.owner, self.name))
+
+
+class PauseAuditStreamRequest(Mutation[StreamView], frozen=True, tag=231):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    owner: str
+    name: str
+    is_paused: bool
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> StreamView:
+        await _propose(leader, state.PauseStream(self.owner, self.name, self.is_paused))
+        return await _view(leader, (self.owner, self.name))
+
+
+class DeleteAuditStreamRequest(Mutation[None], frozen=True, tag=232):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    owner: str
+    name: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        try:
+            await _propose(leader, state.DeleteStream(self.owner, self.name))
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+async def _propose(
+    leader: Coordinator, command: state.PutStream | state.PauseStream | state.DeleteStream
+) -> None:
+    """Its record is one of the tenant whose stream it is, also where the operator works in another."""
+    manager, caller = get_stream_manager(leader), current_caller()
+    if caller is not None and command.owner and not caller.carries:
+        caller = replace(caller, tenant=command.owner)
+    await leader.propose(command, caller=caller)
+    manager.wake()
+
+
+async def _view(leader: Coordinator, key: StreamKey) -> StreamView:
+    found = await get_stream_manager(leader).views(key.__eq__)
+    if not found:
+        raise NotFound(unknown_stream_message(key))
+    return found[0]

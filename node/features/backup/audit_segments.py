@@ -1,0 +1,68 @@
+"""Segments of the audit log in a backup: its state names all; their files are in it when somebody asks for that."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from node.coordinator.audit_log.files import FILE_NAME, FOLDER
+from node.coordinator.audit_log.index import STAMP, SUFFIXES
+from node.coordinator.audit_log.reader import AuditLog
+from node.coordinator.state.audit.audit_segments import AuditSegment
+from node.errors import Unavailable
+from node.features.backup.format import BLOCK_BYTES, BackupInvalid
+
+FILES_TABLE: Final = "files"
+"""The table's name in the backup: rows of a file's name and its next piece."""
+
+
+class BackupAuditSegments:
+    """Those that have left history.db, which `start` tells."""
+
+    def __init__(self, log: AuditLog, start: int, *, include_files: bool) -> None:
+        """On the loop, while the copy is open: meanwhile no more leave."""
+        self._folder = log.files.folder
+        segments = log.segments
+        unarchived = [
+            each for each in map(segments.__getitem__, sorted(segments.unarchived)) if each.first <= start
+        ]
+        self._included: list[AuditSegment] = []
+        if include_files:
+            local = (segments.get(int(name[:10])) for name in sorted(log.files.names()))
+            self._included = [
+                each for each in local if each is not None and each.first <= start and log.files.has(each)
+            ]
+        self.left_out = sum(each.count for each in unarchived if not (include_files and log.files.has(each)))
+        """Records that neither the backup has, nor an archive."""
+
+    def rows(self) -> Iterator[tuple[str, bytes]]:
+        """Blocks. Raises OSError, and Unavailable for one that was lost meanwhile."""
+        for segment in self._included:
+            for end in SUFFIXES:
+                try:
+                    file = (self._folder / (segment.name + end)).open("rb")
+                except FileNotFoundError:
+                    if end == STAMP or segment.archive:
+                        continue
+                    raise Unavailable(
+                        f"segment {segment.number} of the audit log had to go while the backup was made; make it again"
+                    ) from None
+                with file:
+                    while piece := file.read(BLOCK_BYTES):
+                        yield segment.name + end, piece
+
+
+def install_segments(data_dir: Path, frames: Iterable[tuple[str, list[list[Any]]]]) -> None:
+    """Into a new data directory; not durable before its files are synced. Raises OSError, BackupInvalid."""
+    (data_dir / FOLDER).mkdir(mode=0o700, exist_ok=True)
+    for _, rows in frames:
+        for row in rows:
+            match row:
+                case [str(name), bytes(piece)] if FILE_NAME.fullmatch(name):
+                    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
+                    with os.fdopen(os.open(data_dir / FOLDER / name, flags, 0o600), "wb") as file:
+                        file.write(piece)
+                case _:
+                    raise BackupInvalid("the backup has something among its segments that is none")

@@ -1,1 +1,0 @@
-"""Checks of a workflow before it is used: by itself, and as the cluster would start it."""

@@ -1,0 +1,329 @@
+"""/v1/cluster: who is a member, who votes, join tokens, drains, leadership.
+
+Every node answers these routes for the whole cluster; what is asked goes to the leader by `ClusterAdmin`. Only `leave`
+is about the node that is asked.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from collections.abc import Iterator
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import UPDATE_PROBLEMS, query
+from node.api.responses.problems import ApiError
+from node.api.responses.render import range_object, time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.authorization.permissions import Permission
+from node.cluster.admin import MemberView, TokenView
+from node.errors import NotFound, Problem
+from node.features.cluster.members.openapi import SCHEMAS as SCHEMAS
+from node.sites import site_of, user_labels
+
+TAG: Final = "cluster"
+TAG_ABOUT: Final = "Members, votes, join tokens, drains, backup"
+
+log = logging.getLogger(__name__)
+
+# Whoever scales workers keeps one for a year, and uses it up day by day; the default is an hour and one node.
+token_ttl_s_max: Final = 366 * 86400.0
+token_uses_max: Final = 100_000
+within_s_max: Final = 86_400.0  # as `--drain-time`
+node_name_chars_max: Final = 300  # an id, a prefix of one, or host:port
+
+
+class DrainBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/cluster/members/{id}/drain`; `on` false takes a drain back. `within_s`: the node will be gone in so
+    many seconds, and what will not end there by then goes to others at once."""
+
+    on: bool = True
+    within_s: Annotated[float, Meta(ge=0, le=within_s_max)] | None = None
+
+
+class PauseBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/cluster/members/{id}/pause`; `on` false takes a pause back."""
+
+    on: bool = True
+    by: Annotated[str, Meta(max_length=200)] = ""
+    reason: Annotated[str, Meta(max_length=1000)] = ""
+
+
+class LeadershipBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/cluster/leadership`; without `to` the best of the other voters."""
+
+    to: Annotated[str, Meta(min_length=1, max_length=node_name_chars_max)] | None = None
+
+
+class TokenBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/cluster/tokens`: what may join with it, for how long, how often."""
+
+    role: Literal["voter", "worker", "any"] = "any"
+    ttl_s: Annotated[float, Meta(ge=1, le=token_ttl_s_max)] = 3600.0
+    uses: Annotated[int, Meta(ge=1, le=token_uses_max)] = 1
+    note: Annotated[str, Meta(max_length=200)] = ""
+
+
+class TrustBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/cluster/trust`: what is replaced; `finish`: without waiting for nodes that are away."""
+
+    replace: Literal["ca", "gossip_keys"]
+    finish: bool = False
+
+
+@Route("GET /v1/cluster", "getCluster", Permission.CLUSTER, {200: "Cluster"}, problems=(400, 503))
+async def view(call: Call) -> AnyReply:
+    """The cluster: who leads, how many losses it survives, what is being done.
+
+    `answered_by` and `time` are of the node that was asked.
+    """
+    call.query()
+    document = msgspec.to_builtins(await call.node.admin.view())
+    document["answered_by"] = str(call.node.facts().get("node_id", ""))
+    document["time"] = time_text(time.time())
+    return Reply(as_json(document))
+
+
+@Route("GET /v1/cluster/members", "listMembers", Permission.CLUSTER, {200: "Members"}, problems=(400, 503))
+async def list_members(call: Call) -> AnyReply:
+    """Every node: vote, status, load.
+
+    The leader first, then by vote and id.
+    """
+    call.query()
+    members = await call.node.admin.members()
+    return Reply(as_json({"members": [_member_object(member) for member in sorted(members, key=_sort_key)]}))
+
+
+@Route(
+    "POST /v1/cluster/members/{id}/drain",
+    "drainMember",
+    Permission.CLUSTER_OPERATE,
+    {202: "Member"},
+    body=DrainBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    row="members id",
+)
+async def drain(call: Call) -> AnyReply:
+    """Give a node no new tasks (or give it tasks again); a node is an id, a prefix of one, or an address."""
+    fields = await call.read(DrainBody)
+    if fields.within_s is not None and not fields.on:
+        message = "within_s begins a drain, and on=false takes one back: give one of them"
+        raise ApiError("invalid_value", message, problems=[Problem("within_s", message)])
+    with _not_found_hint(_MEMBERS_LIST):
+        view = await call.node.admin.drain(_node_parameter(call), on=fields.on, within_s=fields.within_s)
+    return Reply(as_json(_member_object(view)), status=202)
+
+
+@Route(
+    "POST /v1/cluster/members/{id}/pause",
+    "pauseMember",
+    Permission.CLUSTER_OPERATE,
+    {202: "Member"},
+    body=PauseBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    row="members id",
+)
+async def pause(call: Call) -> AnyReply:
+    """Give a node no new tasks, or give it some again; it stays, as leader and voter too."""
+    fields = await call.read(PauseBody)
+    view = await call.node.admin.pause(
+        _node_parameter(call), on=fields.on, by=fields.by, reason=fields.reason
+    )
+    return Reply(as_json(_member_object(view)), status=202)
+
+
+@Route(
+    "DELETE /v1/cluster/members/{id}",
+    "removeMember",
+    Permission.CLUSTER_ADMIN,
+    {204: None},
+    parameters=(
+        query("force", {"enum": ["0", "1"]}, "1: even though it lives."),
+        query("revoke", {"enum": ["0", "1"]}, "1: cut it off now, and replace the keys that it knows."),
+    ),
+    problems=UPDATE_PROBLEMS,
+    row="members id",
+)
+async def remove(call: Call) -> AnyReply:
+    """Forget a node for ever; 409 while it lives and is not drained.
+
+    `force`: even though it lives. `revoke`: it is cut off whatever it does, and what it knows is replaced.
+    """
+    query = call.query()
+    force, revoke = query.flag("force"), query.flag("revoke")
+    with _not_found_hint(_MEMBERS_LIST):
+        if revoke:
+            await call.node.admin.revoke(_node_parameter(call))
+        else:
+            await call.node.admin.remove(_node_parameter(call), force=force)
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "POST /v1/cluster/trust",
+    "replaceTrust",
+    Permission.CLUSTER_ADMIN,
+    {202: "TrustState"},
+    body=TrustBody,
+    problems=UPDATE_PROBLEMS,
+)
+async def replace_trust(call: Call) -> AnyReply:
+    """Replace the cluster's CA or gossip's keys, step by step while everything runs.
+
+    The answer comes when that is decided; `trust` of the cluster says when it is done.
+    """
+    fields = await call.read(TrustBody)
+    return Reply(
+        as_json({"trust": await call.node.admin.replace_trust(fields.replace, finish=fields.finish)}),
+        status=202,
+    )
+
+
+@Route(
+    "POST /v1/cluster/leave",
+    "leaveCluster",
+    Permission.CLUSTER_ADMIN,
+    {202: "Leaving"},
+    problems=UPDATE_PROBLEMS,
+    is_node_local=True,
+)
+async def leave(call: Call) -> AnyReply:
+    """The node that is asked drains, is no member any more, and ends."""
+    if call.request.body_exists:
+        await call.body()
+    await call.node.admin.leave()
+    return Reply(as_json({"leaving": str(call.node.facts().get("node_id", ""))}), status=202)
+
+
+@Route(
+    "POST /v1/cluster/leadership",
+    "transferLeadership",
+    Permission.CLUSTER_OPERATE,
+    {200: "Leadership"},
+    body=LeadershipBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    is_audited=True,
+)
+async def leadership(call: Call) -> AnyReply:
+    """Another voter leads."""
+    fields = await call.read(LeadershipBody)
+    with _not_found_hint(_MEMBERS_LIST):
+        return Reply(as_json({"leader_id": await call.node.admin.transfer_leadership(fields.to)}))
+
+
+@Route(
+    "POST /v1/cluster/tokens",
+    "createToken",
+    Permission.CLUSTER_ADMIN,
+    {201: "NewToken"},
+    body=TokenBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    is_secret=True,
+)
+async def create_token(call: Call) -> AnyReply:
+    """A join token; its text is in this answer only."""
+    fields = await call.read(TokenBody)
+    token = await call.node.admin.create_token(
+        role=fields.role, ttl_s=fields.ttl_s, uses=fields.uses, note=fields.note
+    )
+    return Reply(as_json({**_token_object(token), "text": token.text}), status=201)
+
+
+@Route(
+    "GET /v1/cluster/tokens",
+    "listTokens",
+    Permission.CLUSTER_ADMIN,
+    {200: "Tokens"},
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def list_tokens(call: Call) -> AnyReply:
+    """Tokens that can still be used."""
+    call.query()
+    tokens = sorted(await call.node.admin.tokens(), key=lambda token: -token.created_at)
+    return Reply(as_json({"tokens": [_token_object(token) for token in tokens]}))
+
+
+@Route(
+    "DELETE /v1/cluster/tokens/{id}",
+    "revokeToken",
+    Permission.CLUSTER_ADMIN,
+    {204: None},
+    problems=(404, 429, 503, 507),
+)
+async def revoke_token(call: Call) -> AnyReply:
+    """Nothing can join with it any more."""
+    token_id = call.parameters["id"]
+    with _not_found_hint(_TOKENS_LIST):
+        if not 0 < len(token_id) <= 100:
+            raise NotFound(f"no join token has the id {token_id[:100]!r}")
+        await call.node.admin.revoke_token(token_id)
+    return Reply(b"", status=204, content_type="")
+
+
+_MEMBERS_LIST: Final = "`thaiyyal-node members` shows the nodes (`GET /v1/cluster/members`)."
+_TOKENS_LIST: Final = (
+    "`thaiyyal-node token list` shows those that can still be used (`GET /v1/cluster/tokens`)."
+)
+
+
+@contextlib.contextmanager
+def _not_found_hint(hint: str) -> Iterator[None]:
+    """What is not found here is no execution and no workflow: say where to look."""
+    try:
+        yield
+    except NotFound as error:
+        raise ApiError("not_found", error.message, what_to_do=hint) from error
+
+
+def _node_parameter(call: Call) -> str:
+    """An id, a unique prefix of one, or an address: the leader knows which."""
+    name = call.parameters["id"]
+    if not 0 < len(name) <= node_name_chars_max or not name.isprintable():
+        message = f"a node is named by its id, a prefix of it, or its address, got {name[:100]!r}"
+        raise ApiError("invalid_value", message, problems=[Problem("id", message)])
+    return name
+
+
+_VOTES: Final = {"leader": 0, "voter": 1, "learner": 2, "standby": 3, "none": 4}
+
+
+def _sort_key(member: MemberView) -> tuple[int, str]:
+    return _VOTES[member.vote], member.id
+
+
+def _member_object(member: MemberView) -> dict[str, Any]:
+    document: dict[str, Any] = msgspec.to_builtins(member)
+    document["labels"] = user_labels(member.labels)
+    document |= site_of(member.labels).to_document()
+    document["joined_at"] = time_text(member.joined_at)
+    document["expected_empty"] = range_object(member.expected_empty)
+    if member.gone_by is not None:
+        document["gone_by"] = time_text(member.gone_by)
+    if member.paused_since is not None:
+        document["paused_since"] = time_text(member.paused_since)
+    if member.certificate_expires_at is not None:
+        document["certificate_expires_at"] = time_text(member.certificate_expires_at)
+    return document
+
+
+def _token_object(token: TokenView) -> dict[str, Any]:
+    return {
+        "id": token.id,
+        "role": token.role,
+        "created_at": time_text(token.created_at),
+        "expires_at": time_text(token.expires_at),
+        "uses_left": token.uses_left,
+        "note": token.note,
+    }

@@ -1,0 +1,3 @@
+"""Health, readiness, status and metrics of a node."""
+
+STABLE_ID = "about"

@@ -1,0 +1,302 @@
+"""The node about itself: health, readiness, status, step types, metrics, what it is made of."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import json as msgspec_json
+
+from node import features
+from node.api.openapi.schema import COUNT, TEXT, TEXT_OR_NULL, Json, object_of, query
+from node.api.responses.negotiation import parse_accept_header
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import INLINE_DECODE_BYTES_MAX, Call
+from node.authorization.permissions import Permission
+from node.coordinator.engine import ForwardingEngine
+from node.features.cluster.status.sbom import bill_of_materials
+from node.language.catalogue.custom_steps import describe_package_step
+from node.language.catalogue.functions import describe_functions
+from node.language.schema import with_custom_types, workflow_schema
+
+if TYPE_CHECKING:
+    from prometheus_client.registry import Collector
+
+TAG: Final = "node"
+TAG_ABOUT: Final = "The node about itself"
+
+_CYCLONEDX: Final = "application/vnd.cyclonedx+json"
+_METRICS_MEDIA_TYPES: Final = ("application/openmetrics-text", "text/plain", "text/*", "*/*")
+
+
+@Route("GET /healthz", "getHealthz", Permission.OPEN, {200: "Health"})
+async def healthz(call: Call) -> AnyReply:
+    """200 while the process answers.
+
+    A liveness probe must not depend on anything else.
+    """
+    return Reply(b'{"status":"healthy"}\n')
+
+
+@Route(
+    "GET /readyz",
+    "getReadyz",
+    Permission.OPEN,
+    {200: "Health", 503: "Health"},
+    parameters=(
+        query("reads", {"enum": ["0", "1"]}, "1: 200 also in a region that is cut off and answers reads."),
+    ),
+)
+async def readyz(call: Call) -> AnyReply:
+    """200 when starts are accepted.
+
+    Here or through this node: a leader is known and answers.
+    """
+    vicinity = call.node.watch.vicinity
+    if vicinity is not None and (reason := vicinity.cut_off()):
+        if not await vicinity.reads.can_answer():
+            return _not_ready(reason)
+        if call.request.rel_url.query.get("reads") in ("1", "true", ""):
+            return Reply(as_json({"status": "reads_only", "reason": reason}))
+        return _not_ready(reason, "reads_only")
+    reason = call.node.ready()
+    if not reason and isinstance(call.node.engine, ForwardingEngine):
+        leader = await call.node.engine.leader_stats()
+        if leader.problem:
+            who = f"the leader ({leader.leader_id})" if leader.leader_id else "a leader"
+            reason = f"{who} does not answer: {leader.problem}"
+    return _not_ready(reason) if reason else Reply(b'{"status":"ready"}\n')
+
+
+def _not_ready(reason: str, status: str = "not_ready") -> Reply:
+    return Reply(as_json({"status": status, "reason": reason}), status=503, headers=b"Retry-After: 1\r\n")
+
+
+@Route("GET /v1/status", "getStatus", Permission.CLUSTER, {200: "Status"})
+async def status(call: Call) -> AnyReply:
+    """The node at this moment.
+
+    `leader` has the queues and figures of the one that leads.
+    """
+    leader = await call.node.engine.leader_stats() if isinstance(call.node.engine, ForwardingEngine) else None
+    reason = call.node.ready()
+    document = {**call.node.facts(), "ready": not reason, "engine": call.node.engine.stats()}
+    if reason:
+        document["reason"] = reason
+    if leader is not None:
+        document["leader"] = {"id": leader.leader_id, "term": leader.term, "engine": leader.stats}
+        if leader.problem:
+            document["leader"]["problem"] = leader.problem
+    return Reply(msgspec_json.encode(document, enc_hook=str) + b"\n")
+
+
+@Route("GET /v1/sbom", "getSbom", Permission.CLUSTER, {200: ""}, problems=(429,), content=_CYCLONEDX)
+async def sbom(call: Call) -> AnyReply:
+    """What this node is made of, by CycloneDX 1.6, with the hashes of its step modules as they were loaded."""
+    facts, modules, now = call.node.facts(), call.node.step_modules, time_text(time.time())
+    packages = call.node.catalog.unpacked()
+    document = await call.server.decode(
+        INLINE_DECODE_BYTES_MAX + 1, lambda: bill_of_materials(facts, modules, now, packages)
+    )
+    return Reply(as_json(document), content_type=_CYCLONEDX)
+
+
+_PINS_QUERY: Final = query(
+    "packages",
+    TEXT,
+    "Versions to tell of in place of the newest, as `a==1.0,b==2.1`. Unknown ones are passed over.",
+)
+
+
+async def _step_types(call: Call) -> list[Mapping[str, Any]]:
+    """As a workflow with these pins gets them (workflow/packages/pins.py)."""
+    catalog, types_by_name = (
+        await call.node.catalog.shelf(),
+        {each["name"]: each for each in call.node.step_types()},
+    )
+    pins = call.query().get("packages", "").split(",") if catalog else ()
+    pinned = {catalog[pin].name: catalog[pin] for pin in pins if pin in catalog}
+    found = {
+        name: package
+        for name, package in catalog.newest("steps").items()
+        if name not in types_by_name and package.name not in pinned
+    }
+    found |= {name: package for package in pinned.values() for name in package.steps}
+    types_by_name |= {name: describe_package_step(package, name) for name, package in found.items()}
+    return [types_by_name[name] for name in sorted(types_by_name)]
+
+
+@Route(
+    "GET /v1/step-types",
+    "listStepTypes",
+    Permission.LOOK,
+    {200: "StepTypes"},
+    parameters=(_PINS_QUERY,),
+    problems=(400,),
+)
+async def step_types(call: Call) -> AnyReply:
+    """Step types of this node and of the cluster's packages, and the functions of expressions."""
+    offered = [function._asdict() for function in describe_functions()]
+    return Reply(as_json({"step_types": await _step_types(call), "functions": offered}))
+
+
+@Route("GET /v1/openapi.json", "getOpenApi", Permission.LOOK, {200: ""})
+async def openapi(call: Call) -> AnyReply:
+    """This document."""
+    return Reply(await asyncio.to_thread(call.server.document))
+
+
+@Route(
+    "GET /v1/schema/workflow.json",
+    "getWorkflowSchema",
+    Permission.LOOK,
+    {200: ""},
+    parameters=(_PINS_QUERY,),
+    problems=(400,),
+    content="application/schema+json",
+)
+async def get_workflow_schema(call: Call) -> AnyReply:
+    """JSON Schema of payloads of both levels of the language, with the step types of modules and packages."""
+    own = {kind["name"]: kind for kind in await _step_types(call) if "schema" in kind}
+    document = await asyncio.to_thread(lambda: as_json(with_custom_types(workflow_schema(), own)))
+    return Reply(document, content_type="application/schema+json")
+
+
+@Route(
+    "GET /metrics",
+    "getMetrics",
+    Permission.CLUSTER,
+    {200: ""},
+    content="text/plain, application/openmetrics-text",
+)
+async def metrics(call: Call) -> AnyReply:
+    """Metrics, in the format of Prometheus or as OpenMetrics, as `Accept` says."""
+    from node.telemetry.collector import build_registry
+
+    encode, content_type = _negotiate_format(call.request.headers.get("Accept", ""))
+    return Reply(
+        encode(build_registry(features.metrics(), lambda: _metric_values(call))),
+        content_type=content_type,
+        headers=b"Vary: Accept\r\n",
+    )
+
+
+def _metric_values(call: Call) -> Mapping[str, Any]:
+    counters = call.server.counters
+    requests = {
+        "connections": call.server.connections,
+        "streams": counters.streams,
+        "requests": counters.by_route,
+        "durations": counters.durations,
+    }
+    return {**call.node.facts(), **call.node.engine.stats(), **call.node.figures(), "api": requests}
+
+
+def _negotiate_format(accept: str) -> tuple[Callable[[Collector], bytes], str]:
+    """(how to write a registry, its media type). Who names nothing that there is gets the text: scrapers read it."""
+    from prometheus_client.exposition import choose_encoder
+
+    for name, entry in parse_accept_header(accept):
+        if name in _METRICS_MEDIA_TYPES and entry.isascii():
+            try:
+                return choose_encoder(entry)
+            except (ValueError, TypeError):  # a version that is none
+                break
+    return choose_encoder("")
+
+
+_STEP_TYPE_FIELDS: Final[dict[str, Json]] = {
+    "levels": {
+        "type": "array",
+        "items": {"type": "integer", "minimum": 1},
+        "description": "Those of the language that have it.",
+    },
+    "user": {"type": "boolean", "description": "It is a step in Python, and not built in."},
+    "group": TEXT,
+    "rank": {"type": "integer", "description": "The order to offer them in."},
+    "words": {"type": "array", "items": TEXT, "description": "What people look for it by."},
+    "does": {**TEXT, "description": "What it is for."},
+    "outside": {**TEXT, "description": "What it may do outside of its execution."},
+    "ports": {
+        "type": ["array", "null"],
+        "items": TEXT,
+        "description": "Beside the unnamed one and `error`; null when its data names them.",
+    },
+    "begins": {"type": "object", "description": "The `data` of a new step."},
+    "example": {"type": "object", "description": "The `data` of an example."},
+    "outcome": {
+        "type": "object",
+        "description": "With the inputs `given`, and `when` this happens, the example `gives` that; "
+        "`has_more`: among other fields.",
+    },
+    "level1": {"type": "object", "description": "Those of these fields that are different at level 1."},
+    "returns": {**TEXT, "description": "Of a step in Python: what its docstring says of the result."},
+    "schema": {"type": "object", "description": "Of a step in Python: the JSON Schema of its `data`."},
+    "result": {"type": "object", "description": "Of a step in Python: the JSON Schema of its result."},
+    "repeatable": {"type": "boolean", "description": "A write whose answer is lost is run again by itself."},
+    "package": {**TEXT, "description": "The name of the package that it is of."},
+    "version": {**TEXT, "description": "Of that package."},
+    "connection": {
+        **TEXT_OR_NULL,
+        "description": "Of a package's step: the type of connection that it takes.",
+    },
+}
+_STEP_TYPE: Final = object_of(
+    {"name": TEXT, "effect": TEXT, **_STEP_TYPE_FIELDS}, optional=tuple(_STEP_TYPE_FIELDS)
+)
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "Status": object_of(
+        {
+            "version": TEXT,
+            "commit": {**TEXT_OR_NULL, "description": "Of the source; null when the build does not know."},
+            "ready": {"type": "boolean"},
+            "engine": {"type": "object"},
+            "python": object_of(
+                {
+                    "version": TEXT,
+                    "fast": {"type": "boolean", "description": "Was it compiled with optimisation?"},
+                    "single_file": {"type": "boolean", "description": "Has it come with the single file?"},
+                },
+                optional=("single_file",),
+            ),
+            "modules": {"type": "array", "items": TEXT, "description": "What --load names."},
+            "reason": {**TEXT, "description": "Why it is not ready."},
+            "node_id": TEXT,
+            "cluster_id": TEXT,
+            "role": TEXT,
+            "pid": COUNT,
+            "api": {**TEXT, "description": "The address of its API."},
+            "cluster": {**TEXT, "description": "Where other nodes reach it."},
+            "data_dir": TEXT,
+            "uptime_s": {"type": "number"},
+            "raft": {"type": "object", "description": "Of a voter's log."},
+            "payloads": {"type": "object"},
+            "runners": {"type": "object"},
+            "links": {"type": "array", "items": {"type": "object"}, "description": "To other nodes."},
+            "leader": object_of(
+                {"id": TEXT_OR_NULL, "term": COUNT, "engine": {"type": ["object", "null"]}, "problem": TEXT},
+                optional=("problem",),
+            ),
+        },
+        optional=(
+            *("commit", "python", "modules", "reason", "node_id", "cluster_id", "role", "pid", "api"),
+            *("cluster", "data_dir", "uptime_s", "raft", "payloads", "runners", "links", "leader"),
+        ),
+    ),
+    "StepTypes": object_of(
+        {
+            "step_types": {"type": "array", "items": _STEP_TYPE},
+            "functions": {
+                "type": "array",
+                "description": "Of level 2. In `arguments`, `?` follows one that may be left out.",
+                "items": object_of({"name": TEXT, "arguments": TEXT, "gives": TEXT}),
+            },
+        }
+    ),
+    "Health": object_of({"status": TEXT, "reason": TEXT}, optional=("reason",)),
+}

@@ -1,0 +1,180 @@
+"""What the leader is asked about budgets. An admin of the cluster sets them, as quotas; a tenant sees its own."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.api.shared.notifications import check_notify_workflow
+from node.authorization.permissions import Permission, permits
+from node.caller import acting_as, current_caller, resolve_actor
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.cost.budgets import BUDGETS, Budget, BudgetKey, BudgetTerms, budget_id
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.errors import NotFound, RequestInvalid, ThaiyyalError
+from node.features.cost.budgets import state
+from node.features.cost.budgets.evaluation import evaluate_budgets
+from node.features.cost.budgets.notification import sample_notice_inputs
+from node.features.cost.budgets.running_executions import BudgetRunningExecutions, find_running_executions
+from node.features.cost.budgets.spending import (
+    BudgetForecast,
+    compute_spending,
+    forecast_of,
+    period_days,
+    spent_in,
+)
+from node.features.cost.money import format_fixed_point
+from node.features.cost.pricing import currency_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["DeleteBudgetMutation", "GetBudget", "ListBudgets", "PutBudgetMutation"]
+
+_METHOD: Final = "engine.budgets"
+
+
+class BudgetSummary(Struct, array_like=True, frozen=True):
+    """`held`: executions that wait, and that this budget stops."""
+
+    key: BudgetKey
+    budget: Budget
+    spent: str
+    held: int
+    forecast: BudgetForecast | None
+    running: BudgetRunningExecutions | None = msgspec.field(default=None, name="under_way")
+
+
+class BudgetSnapshot(Struct, array_like=True, frozen=True):
+    """At the cluster time `now`. `currency` "": there is no price list."""
+
+    standings: list[BudgetSummary]
+    currency: str
+    now: float
+
+
+class GetBudget(Query[BudgetSnapshot], frozen=True, tag=1):
+    """Raises NotFound."""
+
+    method = _METHOD
+    asked_by = "any node"
+    key: BudgetKey
+
+    async def execute(self, leader: Coordinator) -> BudgetSnapshot:
+        if self.key not in leader.state.budgets or not _is_visible(leader, self.key):
+            raise NotFound(state.budget_not_found_message(self.key))
+        return await _snapshot(leader, [self.key])
+
+
+class ListBudgets(Query[BudgetSnapshot], frozen=True, tag=2):
+    """By tenant, workflow and period. `tenant` None: of all."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str | None
+    after: BudgetKey
+    limit: int
+
+    async def execute(self, leader: Coordinator) -> BudgetSnapshot:
+        rows, keys = leader.state.budgets, []
+        leader.authorizer.visibility_filter()  # raises for a login that is too old
+        async for key in scan_in_chunks(sorted(rows) if self.tenant is None else rows.of_tenant(self.tenant)):
+            if key > self.after and _is_visible(leader, key):
+                keys.append(key)
+                if len(keys) == self.limit:
+                    break
+        return await _snapshot(leader, keys)
+
+
+class PutBudgetMutation(Mutation[BudgetSnapshot], frozen=True, tag=385):
+    """Change the fields of its terms that are `named`. Raises NotFound, RequestInvalid, Conflict, Overloaded."""
+
+    asked_by = "any node"
+    key: BudgetKey
+    terms: BudgetTerms
+    named: list[str]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> BudgetSnapshot:
+        known, terms = leader.state.budgets.get(self.key), self.terms
+        if known is not None:
+            terms = replace(known.terms, **{name: getattr(terms, name) for name in self.named})
+        elif "amount" not in self.named:
+            text = f"amount: there is no budget {budget_id(self.key)} yet, and a new one needs it"
+            raise RequestInvalid(text, code="missing_field", status=400)
+        if terms.notify and "notify" in self.named:
+            with acting_as(None):
+                sample_input = sample_notice_inputs(self.key, terms)
+                await check_notify_workflow(
+                    leader, self.key[0], terms.notify, sample_input, sender="A budget"
+                )
+        by = resolve_actor()[0]
+        takes_over = (
+            known is not None
+            and bool(terms.notify)
+            and leader.state.level >= LEVEL_0_23
+            and leader.deferred_starts.takes_over(self.key[0], known.changed_by, by)
+        )
+        await leader.propose(state.PutBudget(self.key, terms, known.revision if known else 0, by, takes_over))
+        with suppress(ThaiyyalError):  # it is set all the same, and the next look judges it
+            await evaluate_budgets(leader, [self.key])
+        _wake(leader)
+        return await _snapshot(leader, [self.key])
+
+
+class DeleteBudgetMutation(Mutation[None], frozen=True, tag=386):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    key: BudgetKey
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if not in_doubt or self.key in leader.state.budgets:
+            await leader.propose(state.DeleteBudget(self.key))
+        _wake(leader)
+
+
+def _wake(leader: Coordinator) -> None:
+    if listener := leader.leader.timers.listeners.get(BUDGETS.name):
+        listener([])
+
+
+def _is_visible(leader: Coordinator, key: BudgetKey) -> bool:
+    """That of a whole tenant tells what all of its workflows cost: it is there for whoever sees all of them."""
+    caller, (tenant, workflow, _), rights = current_caller(), key, leader.authorizer
+    if caller is None or permits(
+        caller, Permission.CLUSTER_ADMIN
+    ):  # no tenant's rule hides it from who sets it
+        return True
+    if caller.tenant != tenant and not caller.everywhere:
+        return False
+    if not rights.has_rules_or_grants(tenant):
+        return True
+    authorization = rights.context_for(replace(caller, tenant=tenant))
+    resources = [workflow_of(workflow)] if workflow else authorization.workflows(Permission.READ)
+    return all(authorization.verdict(Permission.READ, resource).answer == "yes" for resource in resources)
+
+
+async def _snapshot(leader: Coordinator, keys: list[BudgetKey]) -> BudgetSnapshot:
+    now, currency = leader.cluster_clock.now(), currency_of(leader.state)
+    by_day = await compute_spending(leader.state, now, keys, for_forecast=True) if keys and currency else {}
+    rows, held = leader.state.budgets, dict.fromkeys(keys, 0)
+    async for line, ids in scan_in_chunks(rows.waiting.items()):
+        for key, _ in rows.blocking(line, now):
+            if key in held:
+                held[key] += len(ids)
+    at_threshold = [key for key in keys if currency and key in rows and rows[key].status_at(now) != "free"]
+    running = await find_running_executions(leader, at_threshold) if at_threshold else {}
+    summaries = []
+    async for key in scan_in_chunks(keys):
+        if (budget := rows.get(key)) is not None:
+            days = by_day.get(key[:2], {})
+            spent = format_fixed_point(spent_in(period_days(key[2], now), days))
+            forecast = forecast_of(key[2], budget.terms, days, now)
+            summaries.append(BudgetSummary(key, budget, spent, held[key], forecast, running.get(key)))
+    return BudgetSnapshot(summaries, currency, now)

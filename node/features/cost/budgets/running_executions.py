@@ -1,0 +1,63 @@
+"""What goes on spending when a budget is used up, and until when."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.authorization.permissions import Permission
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.cost.budgets import BudgetKey
+from node.coordinator.state.state import Execution, Gate
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+etas_per_response_max: Final = 30
+"""Executions whose ends are worked out for one answer about budgets; a budget with more tells only their number."""
+
+
+class BudgetRunningExecutions(Struct, array_like=True, frozen=True):
+    """`expected_end`: of the one that is expected to end last; None unless each has one, and the caller may read
+    each."""
+
+    executions: int
+    expected_end: tuple[float, float] | None
+
+
+async def find_running_executions(
+    leader: Coordinator, keys: Collection[BudgetKey]
+) -> dict[BudgetKey, BudgetRunningExecutions]:
+    """Of those that have any; for a caller who sees these budgets."""
+    charged: dict[tuple[str, str], list[Execution]] = {key[:2]: [] for key in keys}
+    async for x in scan_in_chunks(leader.state.executions.values()):
+        if x.gate != Gate.BUDGET:
+            for workflow in {"", x.workflow_id}:
+                if (executions := charged.get((x.tenant, workflow))) is not None:
+                    executions.append(x)
+    found, remaining = {}, etas_per_response_max
+    for owner, executions in charged.items():
+        if len(executions) > remaining:
+            found[owner] = BudgetRunningExecutions(len(executions), None)
+        elif executions:
+            remaining -= len(executions)
+            found[owner] = BudgetRunningExecutions(len(executions), await _last_end(leader, executions))
+    return {key: found[key[:2]] for key in keys if key[:2] in found}
+
+
+async def _last_end(leader: Coordinator, executions: list[Execution]) -> tuple[float, float] | None:
+    if not all(
+        leader.authorizer.may(Permission.READ, workflow_of(id)) for id in {x.workflow_id for x in executions}
+    ):
+        return None
+    ends = []
+    for x in executions:  # all of them, so that the times of all are fetched
+        if leader.state.executions.get(x.id) is x:
+            ends.append(leader.expected_end(x))
+            await asyncio.sleep(0)
+    known = [end for end in ends if end is not None]
+    return max(known, key=lambda end: end[1]) if known and len(known) == len(ends) else None

@@ -1,0 +1,169 @@
+"""A price list as people write it: checked and made into `Prices`, and written in the same form again."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct
+
+from node.coordinator.state.cost.prices import MeterPrice, NodePrice, Prices
+from node.errors import Problem, RequestInvalid
+from node.features.cost.calendar_days import day_text, parse_day
+from node.language.policies.resources import CPU, MEMORY, NAME, RESERVED_NAMES, names_max
+
+price_rows_max: Final = 1000
+"""Of nodes and of meters together."""
+price_max: Final = 1_000_000
+prices_bytes_max: Final = 512 * 1024
+"""The list is one entry of the log, and one row."""
+labels_max: Final = 16
+per_max: Final = 10**15
+DEFAULT_SHARES: Final = {CPU: "0.5", MEMORY: "0.5"}
+_PROBLEMS_MAX: Final = 20
+_DECIMAL: Final = re.compile(r"-?(?:[0-9]{1,20}(?:\.[0-9]{1,40})?|\.[0-9]{1,40})")
+
+Text = Annotated[str, Meta(max_length=200)]
+
+
+class NodePriceBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """What an hour of a node costs that has all of these `labels`. `parts`: the shares of `cpu`, `memory` and countable
+    names in it, which add up to 1; half and half without. `valid_from`: a day of UTC."""
+
+    per_hour: Text
+    labels: Annotated[dict[Text, Text], Meta(max_length=labels_max)] = {}
+    parts: Annotated[dict[Text, Text], Meta(max_length=names_max + 2)] | None = None
+    valid_from: Text | None = None
+
+
+class MeterPriceBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """What `per` units of a meter cost."""
+
+    name: Text
+    price: Text
+    per: Annotated[int, Meta(ge=1, le=per_max)] = 1
+    valid_from: Text | None = None
+
+
+class PricesBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/cost/prices`: the whole list. Amounts and shares are decimal texts, such as "0.12"."""
+
+    currency: Text
+    nodes: Annotated[list[NodePriceBody], Meta(max_length=price_rows_max)] = []
+    meters: Annotated[list[MeterPriceBody], Meta(max_length=price_rows_max)] = []
+
+
+def parse_prices(body: PricesBody) -> Prices:
+    """Raises RequestInvalid, with the place of each problem."""
+    parser = _PriceParser()
+    currency = body.currency.strip().upper()
+    if not re.fullmatch("[A-Z]{3}", currency):
+        parser.add_problem("currency", f"must be a code of three letters such as EUR, got {body.currency!r}")
+    if (count := len(body.nodes) + len(body.meters)) > price_rows_max:
+        text = f"the list has {count} rows, and may have {price_rows_max} (limit: price_rows_max)"
+        parser.add_problem("nodes", f"{text}; leave out those that ended before the days that are kept")
+    prices = Prices(
+        currency,
+        tuple(parser.node(f"nodes[{index}]", row) for index, row in enumerate(body.nodes)),
+        tuple(parser.meter(f"meters[{index}]", row) for index, row in enumerate(body.meters)),
+    )
+    if (size := len(msgspec.msgpack.encode(prices))) > prices_bytes_max:
+        text = f"the list has {size} bytes, and may have {prices_bytes_max} (limit: prices_bytes_max)"
+        parser.add_problem("nodes", f"{text}; name fewer labels")
+    if problems := parser.problems:
+        more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
+        text = f"{problems[0].path}: {problems[0].message}{more}"
+        raise RequestInvalid(text, code="invalid_value", problems=problems[:_PROBLEMS_MAX])
+    return prices
+
+
+def prices_object(prices: Prices) -> dict[str, Any]:
+    """As the JSON of a `PricesBody`."""
+    return {
+        "currency": prices.currency or None,
+        "nodes": [
+            {
+                "labels": row.labels,
+                "per_hour": row.per_hour,
+                "parts": row.parts,
+                "valid_from": _format_valid_from(row),
+            }
+            for row in prices.nodes
+        ],
+        "meters": [
+            {"name": row.name, "price": row.price, "per": row.per, "valid_from": _format_valid_from(row)}
+            for row in prices.meters
+        ],
+    }
+
+
+def _format_valid_from(row: NodePrice | MeterPrice) -> str | None:
+    return day_text(row.valid_from) if row.valid_from else None
+
+
+class _PriceParser:
+    """Goes on after a problem, so that one answer names all."""
+
+    def __init__(self) -> None:
+        self.problems: list[Problem] = []
+        self._row_paths: dict[
+            tuple[object, int], str
+        ] = {}  # (labels or name, day) -> the row that has said so
+
+    def add_problem(self, path: str, message: str) -> None:
+        self.problems.append(Problem(path=path, message=message))
+
+    def node(self, path: str, row: NodePriceBody) -> NodePrice:
+        per_hour = self._decimal(f"{path}.per_hour", row.per_hour, most=price_max, digits=12)
+        parts = DEFAULT_SHARES if row.parts is None else self._parts(f"{path}.parts", row.parts)
+        day = self._valid_from(path, frozenset(row.labels.items()), "labels", row.valid_from)
+        return NodePrice(row.labels, per_hour, parts, day)
+
+    def meter(self, path: str, row: MeterPriceBody) -> MeterPrice:
+        if not NAME.fullmatch(row.name):
+            text = "must be what steps tell `ctx.meter`: up to 40 small letters, digits and _"
+            self.add_problem(f"{path}.name", f"{text}, got {row.name[:50]!r}")
+        price = self._decimal(f"{path}.price", row.price, most=price_max, digits=12)
+        return MeterPrice(row.name, price, row.per, self._valid_from(path, row.name, "name", row.valid_from))
+
+    def _parts(self, path: str, given: dict[str, str]) -> dict[str, str]:
+        before = len(self.problems)
+        for name in given:
+            if name not in DEFAULT_SHARES and (name in RESERVED_NAMES or not NAME.fullmatch(name)):
+                self.add_problem(
+                    path, f"{name[:50]!r} is no part: write cpu, memory, or a countable name as gpu"
+                )
+        parts = {
+            name: self._decimal(f"{path}.{name}", text, most=1, digits=9) for name, text in given.items()
+        }
+        if len(self.problems) == before and (whole := sum(map(Decimal, parts.values()))) != 1:
+            text = "are shares of the price, as cpu 0.6 and memory 0.4, and must add up to 1"
+            self.add_problem(path, f"{text}; these add up to {whole}")
+        return parts
+
+    def _decimal(self, path: str, written: str, *, most: int, digits: int) -> str:
+        text = written.strip()
+        if not _DECIMAL.fullmatch(text):
+            message = "must be a decimal number such as 0.12, with a point and without a unit"
+        elif not 0 <= (number := Decimal(text)) <= most:
+            message = f"must be from 0 to {most}"
+        elif len(text.partition(".")[2].rstrip("0")) > digits:
+            message = f"may have {digits} digits behind the point"
+        else:
+            return f"{number.copy_abs():f}"
+        self.add_problem(path, f"{message}, got {written[:50]!r}")
+        return "0"
+
+    def _valid_from(self, path: str, of: object, same: str, written: str | None) -> int:
+        try:
+            day = 0 if written is None else parse_day(written.strip())
+        except ValueError as error:
+            self.add_problem(f"{path}.valid_from", str(error))
+            return 0
+        if (other := self._row_paths.setdefault((of, day), path)) != path:
+            when = f"from {day_text(day)}" if day else "from the beginning"
+            text = f"overlaps with {other}, which has the same {same} and holds {when} too"
+            self.add_problem(path, f"{text}; give one of them a later valid_from")
+        return day

@@ -1,0 +1,65 @@
+"""What the leader is asked about the price list."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from node.caller import resolve_actor
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.state.cost.prices import PriceList, PriceLookup, Prices, price_list_of
+from node.coordinator.state.cost.usage import DAY_S
+from node.features.cost.prices import state
+from node.language.policies.resources import amounts_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["GetPrices", "SetPricesMutation"]
+
+
+class PricesView(Struct, frozen=True, array_like=True):
+    """`unpriced`: the ids of the members that are up, and for which it has no price today."""
+
+    kept: PriceList
+    unpriced: list[str]
+    unoffered: list[str]  # parts of a price that such a member has nothing of
+
+
+class GetPrices(Query[PricesView], frozen=True, tag=1):
+    """An empty list where none was set."""
+
+    method = "engine.prices"
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator) -> PricesView:
+        return _view(leader, price_list_of(leader.state))
+
+
+class SetPricesMutation(Mutation[PricesView], frozen=True, tag=381):
+    """The whole list, as `read_prices` has made it."""
+
+    asked_by = "any node"
+    is_remembered = False
+    prices: Prices
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> PricesView:
+        size = len(msgspec.msgpack.encode(self.prices))
+        return _view(
+            leader, await leader.propose(state.SetPrices(self.prices, resolve_actor()[0]), size=size)
+        )
+
+
+def _view(leader: Coordinator, price_list: PriceList) -> PricesView:
+    chooser, today = PriceLookup(price_list.prices), int(leader.cluster_clock.now() // DAY_S)
+    unpriced, unoffered = [], set()
+    for member in leader.state.membership.members.values():
+        if not member.up:
+            continue
+        if (price := chooser.node(member.labels, today)) is None:
+            unpriced.append(member.id)
+        elif member.offer is not None:
+            unoffered |= price.parts.keys() - amounts_of(member.offer.size).keys()
+    return PricesView(price_list, sorted(unpriced), sorted(unoffered))

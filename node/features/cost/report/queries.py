@@ -1,0 +1,183 @@
+"""What the leader is asked about what was spent. It answers in portions, and others run in between.
+
+Answers with amounts are JSON: billionths may have more than the 64 bits of msgpack's numbers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import math
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+
+from node.authorization.evaluator import CLUSTER
+from node.authorization.permissions import Permission
+from node.cluster.rpc.queries import Query
+from node.coordinator.state.cost.usage import DAY_S
+from node.errors import TooLarge
+from node.features.cost.pricing import Bill, BillLine, compute_bill_in_chunks, currency_of
+from node.features.cost.report.aggregation import CostAggregator, CostGrouping, CostReportLine, CostTotals
+from node.features.cost.report.analytics_queries import WorkflowCharge
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["GetCost", "GetCostLines", "GetCostPeriod"]
+
+cost_lines_max: Final = 100_000
+"""Of what travels unsummed: the lines of one day of an export, and the charges that the tables split. Some 10 MB."""
+unpriced_max: Final = 100
+"""Of each sort that a report names: the largest."""
+_CHARGES_PER_CHUNK: Final = 1000
+_METHOD: Final = "engine.prices"
+
+
+class CostScope(Struct, array_like=True, frozen=True):
+    """Whose lines, of which days since 1970. The caller's rules narrow it further."""
+
+    since: int | None = None  # None: `days` before the end
+    until: int | None = None  # the last day; None: today
+    days: int = 30
+    tenant: str | None = None
+    workflow: str | None = None
+
+
+class CostPeriod(Struct, array_like=True, frozen=True):
+    """The days of a scope, as the leader's clock has them."""
+
+    since: int
+    until: int
+    kept_since: int  # rows of earlier days have been dropped
+    as_of: float
+    """The end of the minute under way. Nodes count up to it, so that reports within it have the same total."""
+    currency: str
+
+
+class CostReport(Struct, array_like=True, frozen=True):
+    """The amounts of `sums` and of `charges` add up to the total."""
+
+    period: CostPeriod
+    totals: CostTotals
+    has_idle: bool  # the caller may see it, and has asked for the whole cluster
+    sums: list[CostReportLine]
+    charges: str  # for `SplitCharges`, unread on the way; "": there is nothing to split
+    unpriced_nodes: list[tuple[str, float]]  # labels as JSON, seconds
+    unpriced_kinds: list[str]
+    unpriced_meters: list[tuple[str, float]]
+
+
+class GetCostPeriod(Query[CostPeriod], frozen=True, tag=2):
+    """Nothing is priced for it."""
+
+    method = _METHOD
+    asked_by = "any node"
+    scope: CostScope
+
+    async def execute(self, leader: Coordinator) -> CostPeriod:
+        return _period(leader, self.scope)
+
+
+class GetCost(Query[str], frozen=True, tag=3):
+    """A `Report`. Raises TooLarge."""
+
+    method = _METHOD
+    asked_by = "any node"
+    scope: CostScope
+    by: CostGrouping
+    limit: int
+
+    async def execute(self, leader: Coordinator) -> str:
+        period, aggregator, nodes = _period(leader, self.scope), CostAggregator(self.by), Bill()
+        has_idle = _has_idle(leader, self.scope)
+        async for chunk in _visible_chunks(leader, self.scope, period):
+            aggregator.add(chunk.lines)
+            nodes.add(Bill(unpriced_nodes=chunk.unpriced_nodes))
+            _check_size(
+                len(aggregator.charges), "to split", "ask for fewer days, or for one tenant or workflow"
+            )
+        sums: list[CostReportLine] = []
+        for batch in aggregator.sums(self.limit):
+            sums += batch
+            await asyncio.sleep(0)
+        report = CostReport(
+            period,
+            aggregator.totals,
+            has_idle,
+            sums,
+            await _encode_charges(list(aggregator.charges.values())),
+            _largest(nodes.unpriced_nodes),
+            sorted(aggregator.unpriced_kinds)[:unpriced_max],
+            _largest(aggregator.unpriced_meters),
+        )
+        return msgspec.json.encode(report).decode()
+
+
+class GetCostLines(Query[tuple[str, list[str]]], frozen=True, tag=4):
+    """The currency, and arrays of `Line`s. Raises TooLarge."""
+
+    method = _METHOD
+    asked_by = "any node"
+    scope: CostScope
+
+    async def execute(self, leader: Coordinator) -> tuple[str, list[str]]:
+        period, arrays, count = _period(leader, self.scope), [], 0
+        async for chunk in _visible_chunks(leader, self.scope, period):
+            arrays.append(msgspec.json.encode(chunk.lines).decode())
+            count += len(chunk.lines)
+            _check_size(count, "on one day", "export tenant by tenant")
+        return period.currency, arrays
+
+
+def _period(leader: Coordinator, scope: CostScope) -> CostPeriod:
+    now = leader.cluster_clock.now()
+    today = int(now // DAY_S)
+    until = max(today, scope.since or 0) if scope.until is None else scope.until
+    since = max(0, until - scope.days + 1) if scope.since is None else scope.since
+    kept_since = max(0, today - leader.state.limits.usage.keep_days + 1)
+    return CostPeriod(since, until, kept_since, math.ceil(now / 60) * 60.0, currency_of(leader.state))
+
+
+def _has_idle(leader: Coordinator, scope: CostScope) -> bool:
+    return (
+        scope.tenant is None and scope.workflow is None and leader.authorizer.may(Permission.CLUSTER, CLUSTER)
+    )
+
+
+async def _visible_chunks(leader: Coordinator, scope: CostScope, period: CostPeriod) -> AsyncIterator[Bill]:
+    """Portions with what the caller asks for and may see, and with no sum of the cluster."""
+    sees, has_idle = leader.authorizer.cross_tenant_visibility_filter(), _has_idle(leader, scope)
+
+    def is_visible(line: BillLine) -> bool:
+        if line.is_idle:
+            return has_idle
+        is_requested = scope.tenant in (None, line.tenant) and scope.workflow in (None, line.workflow)
+        return is_requested and (sees is None or sees(line.tenant, line.workflow))
+
+    days = range(period.since, period.until + 1)
+    async for chunk in compute_bill_in_chunks(leader.state, period.as_of, days):
+        unpriced = chunk.unpriced_nodes if has_idle else {}
+        yield Bill(list(filter(is_visible, chunk.lines)), unpriced_nodes=unpriced)
+
+
+async def _encode_charges(charges: list[WorkflowCharge]) -> str:
+    pieces = []
+    for start in range(0, len(charges), _CHARGES_PER_CHUNK):
+        if batch := [charge for charge in charges[start : start + _CHARGES_PER_CHUNK] if charge.billionths]:
+            pieces.append(msgspec.json.encode(batch)[1:-1].decode())
+        await asyncio.sleep(0)
+    return f"[{','.join(pieces)}]" if pieces else ""
+
+
+def _check_size(count: int, which: str, what_to_do: str) -> None:
+    if count > cost_lines_max:
+        raise TooLarge(
+            f"there are over {cost_lines_max} amounts {which} (limit: cost_lines_max); {what_to_do}"
+        )
+
+
+def _largest(amounts: dict[str, float]) -> list[tuple[str, float]]:
+    return heapq.nsmallest(unpriced_max, amounts.items(), key=lambda item: (-item[1], item[0]))

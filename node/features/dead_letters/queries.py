@@ -1,0 +1,375 @@
+"""What is asked about dead letters, and done to them.
+
+A change of many letters is a row of commands, each of a bounded piece, each repeated safely: the leader joins what it
+is doing already, and what an earlier leader has done is gone from the table. Letters that are made meanwhile have
+greater numbers than the one that was the newest at the beginning, so nothing is touched twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left, bisect_right
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.caller import masked_reads
+from node.cluster.rpc.queries import LeaderCaller, Mutation, Query
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.operations.replacement_values import check_replacement_value
+from node.coordinator.leader.reads.write_report import report_writes
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.interventions import CHANGED, Wrapped, as_intervention
+from node.coordinator.run.retries.loop_progress import is_loop
+from node.coordinator.run.retries.retry_tracking import belongs_to
+from node.coordinator.run.retries.revival import why_writes_would_repeat
+from node.coordinator.state.executions.deadletters import DeadLetter, letter_id, number_of
+from node.coordinator.state.executions.journal import EntryKind
+from node.errors import Conflict, NotFound, RequestInvalid
+from node.features.dead_letters.views import (
+    SHOWN_CHARS_MAX,
+    BulkAction,
+    DeadLetterAction,
+    DeadLetterBulkResult,
+    DeadLetterChunkResult,
+    DeadLetterFilter,
+    DeadLetterGroup,
+    DeadLetterGroups,
+    DeadLetterPage,
+    DeadLetterView,
+    dead_letter_inputs,
+    dead_letter_view,
+    matches,
+)
+from node.tenants import may_see
+from node.values.fields import BigValue
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+SAMPLE_SIZE: Final = 5
+"""Letters that a preview shows."""
+CHUNK_SIZE: Final = 500
+"""Letters of one piece of a change of many."""
+_SCAN_CHUNK_SIZE: Final = 2000  # letters looked at in one turn of the loop: about 2 ms
+_CHANGED_PER_COMMAND: Final = 100  # letters: each may end an execution
+
+
+class ListDeadLetters(Query[DeadLetterPage], frozen=True, tag=1):
+    """Newest first. The cursor is the id of the last letter."""
+
+    method = "engine.letters"
+    asked_by = "any node"
+    is_near = True
+    filter: DeadLetterFilter
+    limit: int = 50
+    cursor: str | None = None
+
+    async def execute(self, leader: Coordinator) -> DeadLetterPage:
+        below = None
+        if self.cursor is not None:
+            below = number_of(self.cursor)
+            if below is None:
+                raise RequestInvalid(f"{self.cursor!r} is not a cursor of this list", status=400)
+        limit = max(1, min(self.limit, leader.settings.list_limit_max))
+        items: list[DeadLetterView] = []
+        async for dead_letter in _matching(leader, self.filter, below=below):
+            if len(items) == limit:
+                return DeadLetterPage(items, items[-1].id)
+            items.append(dead_letter_view(leader.state, dead_letter, in_list=True))
+        return DeadLetterPage(items, None)
+
+
+class GroupDeadLetters(Query[DeadLetterGroups], frozen=True, tag=2):
+    """By fingerprint, largest first."""
+
+    method = "engine.letters"
+    asked_by = "any node"
+    is_near = True
+    filter: DeadLetterFilter
+    limit: int = 100
+
+    async def execute(self, leader: Coordinator) -> DeadLetterGroups:
+        newest: dict[str, DeadLetter] = {}
+        counts: dict[str, int] = {}
+        first: dict[str, float] = {}
+        queues: dict[str, set[str]] = {}
+        async for dead_letter in _matching(leader, self.filter):
+            key = dead_letter.fingerprint
+            newest.setdefault(key, dead_letter)
+            counts[key] = counts.get(key, 0) + 1
+            first[key] = min(first.get(key, dead_letter.at), dead_letter.at)
+            queues.setdefault(key, set()).add(dead_letter.queue)
+        largest = sorted(counts, key=lambda key: (-counts[key], key))
+        groups = [
+            DeadLetterGroup(
+                fingerprint=key,
+                count=counts[key],
+                first_at=first[key],
+                last_at=newest[key].at,
+                workflow_id=newest[key].workflow_id,
+                step=newest[key].step,
+                code=newest[key].error.code,
+                message=newest[key].error.message[:SHOWN_CHARS_MAX],
+                queues=sorted(queues[key]),
+                sample=letter_id(newest[key].number),
+            )
+            for key in largest[: max(1, min(self.limit, leader.settings.list_limit_max))]
+        ]
+        return DeadLetterGroups(groups, sum(counts.values()), len(counts))
+
+
+class GetDeadLetter(Query[DeadLetterView], frozen=True, tag=3):
+    """NotFound when it waits no more. `with_inputs`: with what its step gets."""
+
+    method = "engine.letters"
+    asked_by = "any node"
+    is_near = True
+    id: str
+    with_inputs: bool = False
+
+    async def execute(self, leader: Coordinator) -> DeadLetterView:
+        dead_letter = _find(leader, self.id)
+        state = leader.state
+        view = dead_letter_view(state, dead_letter)
+        x = state.executions[dead_letter.execution_id]
+        program = state.definitions[x.plan].program
+        if self.with_inputs:
+            values, item = dead_letter_inputs(state, dead_letter)
+            inputs = {program.plan.step_ids[step]: value for step, value in values.items()}
+            view = replace(view, inputs=inputs, item=item)
+        writes = (await report_writes(leader, x, program, dead_letter)).writes
+        # Below feature level 20 the report is empty, but the letter's error still shows the doubt of its own write.
+        is_own_doubt = view.in_doubt and program.writes[dead_letter.segment]
+        return replace(view, writes=writes, in_doubt=is_own_doubt or any(write.in_doubt for write in writes))
+
+
+class PreviewDeadLetters(Query[DeadLetterBulkResult], frozen=True, tag=4):
+    """What a change of many would touch: a dry run."""
+
+    method = "engine.letters"
+    asked_by = "any node"
+    filter: DeadLetterFilter
+
+    async def execute(self, leader: Coordinator) -> DeadLetterBulkResult:
+        matched = up_to = 0  # the newest that matches: others are none of the caller's business
+        sample: list[DeadLetterView] = []
+        async for dead_letter in _matching(leader, self.filter):
+            matched += 1
+            up_to = up_to or dead_letter.number
+            if len(sample) < SAMPLE_SIZE:
+                sample.append(dead_letter_view(leader.state, dead_letter, in_list=True))
+        return DeadLetterBulkResult(matched=matched, done=0, up_to=up_to, sample=sample, dry_run=True)
+
+
+class ChangeDeadLetter(Mutation[ExecutionView], frozen=True, tag=40):
+    """`execution_id` is that of the letter: a repetition finds there what became of it. `value`: of a redrive the
+    edited input, if any; of a resolve the result. NotFound; Conflict when it cannot be used there, with the reason."""
+
+    asked_by = "any node"
+    action: DeadLetterAction
+    id: str
+    execution_id: str
+    value: BigValue | None = None
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
+        try:
+            await self._propose(leader, _find(leader, self.id))
+        except NotFound:
+            if not (in_doubt and await self._is_done(leader)):
+                raise
+        return await leader.view_of(self.execution_id)
+
+    async def _propose(self, leader: Coordinator, dead_letter: DeadLetter) -> None:
+        value = self.value
+        if self.action == "redrive":
+            _check_loop_can_redrive(leader, dead_letter)
+        if value is not None:
+            _check_value(self.action, value, leader.settings.value_bytes_max)
+            x = leader.state.executions[dead_letter.execution_id]
+            program = leader.state.definitions[x.plan].program
+            edit_target = program.editable_input_source(dead_letter.segment)
+            step = (
+                program.segments[dead_letter.segment].steps[-1] if self.action == "resolve" else edit_target
+            )
+            if isinstance(step, int) and step >= 0:
+                value = await leader.signals.prepare_replacement_result(x, program, step, value)
+        if self.action == "redrive" and value is None:
+            await leader.propose(c.RedriveDeadLettersCommand([dead_letter.number]))
+            return
+        leader.authorizer.check_intervention(dead_letter.workflow_id)
+        command: Wrapped
+        about = f"execution {dead_letter.execution_id}, step {dead_letter.step}"
+        if self.action == "redrive":
+            command, about = (
+                c.RedriveDeadLettersCommand([dead_letter.number], value),
+                f"{CHANGED}input: {about}",
+            )
+        elif self.action == "purge":
+            command = c.PurgeDeadLettersCommand([dead_letter.number])
+        elif value is None:
+            raise RequestInvalid("a resolve needs the value that is the result", status=400)
+        else:
+            command = c.ResolveDeadLetterCommand(dead_letter.number, value)
+        await leader.propose(as_intervention(command, about, leader.cluster_level()), size=len(value or b""))
+
+    async def _is_done(self, leader: Coordinator) -> bool:
+        """Is the letter gone because of exactly this?"""
+        kind = {"redrive": EntryKind.REDRIVEN, "purge": EntryKind.PURGED, "resolve": EntryKind.RESOLVED}[
+            self.action
+        ]
+        try:
+            x = await leader.execution(self.execution_id)
+        except NotFound:
+            return False
+        return any(entry.kind == kind and entry.text == self.id for entry in x.journal)
+
+
+class ChangeDeadLetterChunk(Mutation[DeadLetterChunkResult], frozen=True, tag=41):
+    """A bounded piece of a change of many letters: oldest first, behind number `after`."""
+
+    asked_by = "any node"
+    action: BulkAction
+    filter: DeadLetterFilter
+    after: int
+    count_max: int = CHUNK_SIZE
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> DeadLetterChunkResult:
+        numbers = list(leader.state.deadletters.letters)
+        chosen: list[int] = []
+        after: int | None = None
+        sees = leader.authorizer.visibility_filter()
+        if sees is not None and not self.after:  # where some wait for an agreement, all do
+            for workflow_id in sorted(
+                {dead_letter.workflow_id async for dead_letter in _matching(leader, self.filter)}
+            ):
+                self._check_rights(leader, workflow_id)
+        for scanned, index in enumerate(range(bisect_right(numbers, self.after), len(numbers)), start=1):
+            if scanned % _SCAN_CHUNK_SIZE == 0:
+                await asyncio.sleep(0)
+            dead_letter = leader.state.deadletters.letters.get(numbers[index])
+            if (
+                dead_letter is None
+                or not may_see(dead_letter.tenant)
+                or not matches(self.filter, dead_letter)
+            ):
+                continue
+            if sees is not None:
+                if not sees(dead_letter.workflow_id):
+                    continue
+                self._check_rights(leader, dead_letter.workflow_id)
+            state = leader.state
+            if self.action == "purge" and state.holds.of_execution(
+                state.executions[dead_letter.execution_id]
+            ):
+                continue
+            chosen.append(dead_letter.number)
+            if len(chosen) >= min(self.count_max, CHUNK_SIZE):
+                after = dead_letter.number
+                break
+        done = 0
+        for start in range(0, len(chosen), _CHANGED_PER_COMMAND):
+            batch = chosen[start : start + _CHANGED_PER_COMMAND]
+            try:
+                done += len(await leader.propose(self._command(leader, batch), size=9 * len(batch)))
+            except NotFound:  # the only one of its command, and gone
+                continue
+        return DeadLetterChunkResult(done, after)
+
+    def _command(self, leader: Coordinator, numbers: list[int]) -> c.Command:
+        if self.action == "redrive":
+            return c.RedriveDeadLettersCommand(numbers)
+        return as_intervention(
+            c.PurgeDeadLettersCommand(numbers), f"batch of {len(numbers)}", leader.cluster_level()
+        )
+
+    def _check_rights(self, leader: Coordinator, workflow_id: str) -> None:
+        leader.authorizer.check_workflow(workflow_id)
+        if self.action == "purge":
+            leader.authorizer.check_intervention(workflow_id)
+
+
+async def change_one(
+    call_leader: LeaderCaller, id: str, action: DeadLetterAction, value: bytes | None = None
+) -> ExecutionView:
+    """Durable when it returns. See ChangeLetter."""
+    return await call_leader(ChangeDeadLetter(action, id, await execution_of(call_leader, id), value))
+
+
+async def execution_of(call_leader: LeaderCaller, id: str) -> str:
+    """Of a letter."""
+    with masked_reads():
+        return (await call_leader(GetDeadLetter(id))).execution_id
+
+
+async def change_all(
+    call_leader: LeaderCaller, action: BulkAction, filter: DeadLetterFilter, *, dry_run: bool = False
+) -> DeadLetterBulkResult:
+    """In bounded pieces. What is done is durable; broken off, it may be repeated with the same `up_to`."""
+    preview = await call_leader(PreviewDeadLetters(filter))
+    if dry_run:
+        return preview
+    filter = replace(filter, up_to=preview.up_to)
+    done = 0
+    after: int | None = 0
+    while after is not None:
+        chunk = await call_leader(ChangeDeadLetterChunk(action, filter, after))
+        done, after = done + chunk.done, chunk.after
+    return replace(preview, done=done, dry_run=False)
+
+
+# ---- at the leader ---------------------------------------------------------------------------------------------------
+
+
+def _find(leader: Coordinator, id: str) -> DeadLetter:
+    number = number_of(id)
+    dead_letter = leader.state.deadletters.letters.get(number) if number is not None else None
+    unknown = NotFound(f"no dead letter {id[:100]!r} waits (any more)")
+    if dead_letter is None or not may_see(dead_letter.tenant):
+        raise unknown
+    try:
+        leader.authorizer.check_workflow(dead_letter.workflow_id)
+    except NotFound:
+        raise unknown from None
+    return dead_letter
+
+
+async def _matching(
+    leader: Coordinator, filter: DeadLetterFilter, *, below: int | None = None
+) -> AsyncIterator[DeadLetter]:
+    """Newest first; what goes in the middle is left out. A long look lets others run."""
+    dead_letters, sees = leader.state.deadletters, leader.authorizer.visibility_filter()
+    if filter.execution is None:
+        numbers = list(dead_letters.letters)
+    else:
+        numbers = sorted(dead_letter.number for dead_letter in dead_letters.of_execution(filter.execution))
+    end = len(numbers)
+    if below is not None:
+        end = bisect_left(numbers, below)
+    if filter.up_to is not None:
+        end = min(end, bisect_right(numbers, filter.up_to))
+    for scanned, index in enumerate(range(end - 1, -1, -1), start=1):
+        if scanned % _SCAN_CHUNK_SIZE == 0:
+            await asyncio.sleep(0)
+        dead_letter = leader.state.deadletters.letters.get(numbers[index])
+        if dead_letter is None or not may_see(dead_letter.tenant) or not matches(filter, dead_letter):
+            continue
+        if sees is None or sees(dead_letter.workflow_id):
+            yield dead_letter
+
+
+def _check_loop_can_redrive(leader: Coordinator, dead_letter: DeadLetter) -> None:
+    """Raise Conflict if the letter is a loop that would fail again at once, because it could repeat writes."""
+    x = leader.state.executions[dead_letter.execution_id]
+    program = leader.state.definitions[x.plan].program
+    if is_loop(program, dead_letter.segment):
+        is_redriven = belongs_to(program, dead_letter.segment, dead_letter.path)
+        if problem := why_writes_would_repeat(leader.state, x, program, is_redriven):
+            raise Conflict(f"{letter_id(dead_letter.number)} was not redriven: {problem}")
+
+
+def _check_value(action: DeadLetterAction, value: bytes, bytes_max: int) -> None:
+    if action == "purge":
+        raise RequestInvalid("a purge takes no value", status=400)
+    check_replacement_value(value, bytes_max)

@@ -1,0 +1,293 @@
+"""What is asked about breakpoints, and done to them. Each is judged by the rights to its workflow."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Collection
+from contextlib import suppress
+from difflib import get_close_matches
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node.authorization.permissions import Permission
+from node.caller import masked_reads
+from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
+from node.coordinator.engine import ExecutionView
+from node.coordinator.leader.operations.approval_bypass import check_edit
+from node.coordinator.leader.operations.replacement_values import check_replacement_value
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.leader.security.key_release import readable_classes
+from node.coordinator.run import commands as c
+from node.coordinator.run.interventions.breakpoints import timer_of
+from node.coordinator.run.interventions.operation_rules import is_repetition
+from node.coordinator.state.executions.breakpoints import Breakpoint, breakpoint_s_max, held_executions_max
+from node.coordinator.state.feature_levels import BREAKPOINTS_LEVEL
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import Execution, times_migrated
+from node.errors import (
+    Conflict,
+    ExpressionInvalid,
+    Forbidden,
+    NotFound,
+    Problem,
+    RequestInvalid,
+    ThaiyyalError,
+)
+from node.features.debugging.breakpoints import state
+from node.features.debugging.breakpoints.state import BreakpointView, not_found_message, view_of
+from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, references_in
+from node.language.v2.expressions.scope import ExpressionError
+from node.tenants import key_of
+from node.values.fields import BigValue
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+DEFAULT_DURATION_S: Final = 3600.0
+DEFAULT_PAUSED_MAX: Final = 10
+"""Where nothing else is asked for."""
+condition_chars_max: Final = 2000
+"""Of the condition of a breakpoint, which goes along with tasks."""
+_SHARED_STATE_NAMES: Final = frozenset({"variables", "context"})
+
+
+def new_id(key: str | None = None) -> str:
+    """For AddBreakpoint. The same key of a request gives the same id, and so the same breakpoint while that lasts."""
+    digest = hashlib.sha256(key.encode(errors="replace")).hexdigest() if key else secrets.token_hex(6)
+    return f"bp-{digest[:12]}"
+
+
+class ListBreakpoints(Query[list[BreakpointView]], frozen=True, tag=1):
+    """Those that the caller may see, oldest first; with `workflow_id` only its own."""
+
+    method = "engine.breakpoints"
+    asked_by = "any node"
+    tenant: str
+    workflow_id: str = ""
+
+    async def execute(self, leader: Coordinator) -> list[BreakpointView]:
+        sees = leader.authorizer.visibility_filter()
+        found = [
+            view_of(leader.state, key)
+            for key, row in leader.state.breakpoints.items()
+            if key[0] == self.tenant
+            and row.expires_at > leader.state.now
+            and self.workflow_id in ("", row.workflow_id)
+            and (sees is None or sees(row.workflow_id))
+        ]
+        return sorted(found, key=lambda each: (each.created_at, each.id))
+
+
+class GetBreakpoint(Query[BreakpointView], frozen=True, tag=2):
+    """Raises NotFound."""
+
+    method = "engine.breakpoints"
+    asked_by = "any node"
+    tenant: str
+    id: str
+
+    async def execute(self, leader: Coordinator) -> BreakpointView:
+        _require_breakpoint(leader, self.tenant, self.id)
+        return view_of(leader.state, (self.tenant, self.id))
+
+
+class AddBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=412):
+    """`id`: by `new_id`. Raises NotFound, Conflict, and RequestInvalid, whose `problems` name the field."""
+
+    asked_by = "any node"
+    tenant: str
+    id: str
+    workflow_id: str
+    step: str
+    when: str = ""
+    for_s: float = DEFAULT_DURATION_S
+    most: int = DEFAULT_PAUSED_MAX
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> BreakpointView:
+        leader.authorizer.check_workflow(self.workflow_id)
+        _check_time(self.for_s)
+        if not 1 <= self.most <= held_executions_max:
+            raise _invalid_field(
+                "most", f"a breakpoint holds from 1 to {held_executions_max} executions at once"
+            )
+        steps = self._sibling_steps(leader)
+        row = Breakpoint(self.workflow_id, self.step, "", self.most, 0.0, leader.caller_names("")[0], 0.0)
+        if self.when.strip():
+            if not leader.authorizer.may(Permission.READ, workflow_of(self.workflow_id)):
+                raise Forbidden(f"a condition looks at values: it takes {Permission.READ} to the workflow")
+            condition = _compile_condition(self.when, steps)
+            row = replace(
+                row,
+                when=self.when,
+                results=tuple(sorted(condition.nodes)),
+                reads_state=not _SHARED_STATE_NAMES.isdisjoint(condition.names | condition.unfilled),
+                classes=readable_classes(leader, self.tenant),
+            )
+        command = state.AddBreakpoint(self.tenant, self.id, row, self.for_s)
+        view: BreakpointView = await leader.propose(command, size=len(self.when))
+        return view
+
+    def _sibling_steps(self, leader: Coordinator) -> set[str]:
+        """Of the versions that have the step: executions of older ones may be under way."""
+        workflow = leader.state.workflows.get(key_of(self.tenant, self.workflow_id))
+        if workflow is None:
+            raise NotFound(f"no workflow {self.workflow_id[:100]!r} is registered")
+        versions = [leader.state.definitions[each.plan].plan.step_ids for each in workflow.versions]
+        steps = {step for ids in versions if self.step in ids for step in ids}
+        if not steps:
+            text = f"workflow {self.workflow_id} has no step {self.step[:100]!r}"
+            raise _invalid_field("step", text + _suggestion(self.step[:100], versions[-1]))
+        return steps
+
+
+class ExtendBreakpointMutation(Mutation[BreakpointView], frozen=True, tag=413):
+    """It ends no sooner than `for_s` from now, and no later than a day after it was made. Raises NotFound."""
+
+    asked_by = "any node"
+    tenant: str
+    id: str
+    for_s: float = DEFAULT_DURATION_S
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> BreakpointView:
+        _require_breakpoint(leader, self.tenant, self.id)
+        _check_time(self.for_s)
+        command = state.ExtendBreakpoint(
+            self.tenant, self.id, self.for_s, readable_classes(leader, self.tenant)
+        )
+        view: BreakpointView = await leader.propose(command)
+        return view
+
+
+class RemoveBreakpointMutation(Mutation[BreakpointView | None], frozen=True, tag=414):
+    """The answer has what it held; None: an earlier leader has removed it. Raises NotFound. See `remove`."""
+
+    asked_by = "any node"
+    tenant: str
+    id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> BreakpointView | None:
+        try:
+            _require_breakpoint(leader, self.tenant, self.id)
+            command = state.RemoveBreakpoint(self.tenant, self.id, leader.caller_names("")[0])
+            view: BreakpointView = await leader.propose(command)
+        except NotFound:
+            if in_doubt:
+                return None
+            raise
+        if view.held:  # so that it has gone on when this is answered; else its timer sees to that
+            timer = timer_of((self.tenant, self.id), 0.0).key
+            with suppress(ThaiyyalError):
+                await leader.propose(c.TimerFired(timer.id, timer.segment, timer.path, timer.attempt))
+        return view
+
+
+async def remove(call_leader: LeaderCaller, tenant: str, id: str) -> BreakpointView:
+    """Durable when it returns, with what it held. Raises NotFound."""
+    with masked_reads():
+        before = await call_leader(GetBreakpoint(tenant, id))
+    return await call_leader(RemoveBreakpointMutation(tenant, id)) or before
+
+
+class ContinueExecutionMutation(Mutation[ExecutionView], frozen=True, tag=410):
+    """What is held of an execution goes on: all, or that of `step`, or under `path`. `input`, where that is one step:
+    what it gets. Raises NotFound; Conflict, which names what is held, or why the input cannot be edited."""
+
+    asked_by = "any node"
+    execution_id: str
+    step: str = ""
+    path: tuple[int, ...] | None = None
+    input: BigValue | None = None
+    by: str = ""
+    reason: str = ""
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ExecutionView:
+        id = self.execution_id
+        x = await leader.execution(id)
+        if not x.status and not is_repetition(x, self.key):
+            leader.check_level(BREAKPOINTS_LEVEL)
+            command = await self._command(leader, x)
+            try:
+                x = await leader.propose(command, size=len(command.input or b"") + len(self.reason))
+            except NotFound:
+                x = await leader.execution(id)
+            else:
+                return await leader.view_of(id)
+        if not is_repetition(x, self.key):
+            raise Conflict(f"execution {id} is {x.status} already")
+        return await leader.view_of(id)
+
+    async def _command(self, leader: Coordinator, x: Execution) -> c.Continue:
+        by, claimed_by = leader.caller_names(self.by)
+        selection = self.step, self.path, self.input
+        command = c.Continue(x.id, *selection, by, self.reason, self.key, claimed_by, times_migrated(x))
+        if self.input is None:
+            return command
+        check_replacement_value(self.input, leader.settings.value_bytes_max)
+        program = leader.state.definitions[x.plan].program
+        try:
+            [(scope, _, step)] = command.selected_attempts(x, program)
+        except Refusal as refusal:
+            raise Conflict(refusal.message) from None
+        number = program.plan.step_ids.index(step)
+        await check_edit(leader, x, number, scope.path)
+        leader.authorizer.check_intervention(x.workflow_id)
+        place = program.breakpoint_input_source(number)
+        if isinstance(place, int) and place >= 0:
+            value = await leader.signals.prepare_replacement_result(x, program, place, self.input, scope.path)
+        else:
+            value = await leader.signals.encrypt_classified(x, program.plan, None, self.input)
+        return replace(command, step=step, path=scope.path, input=value)  # the one that it was judged for
+
+
+# ---- at the leader ---------------------------------------------------------------------------------------------------
+
+
+def _require_breakpoint(leader: Coordinator, tenant: str, id: str) -> None:
+    row = leader.state.breakpoints.get_active((tenant, id), leader.state.now)
+    if row is None:
+        raise NotFound(not_found_message(id))
+    try:
+        leader.authorizer.check_workflow(row.workflow_id)
+    except NotFound:
+        raise NotFound(not_found_message(id)) from None
+
+
+def _invalid_field(field: str, text: str) -> RequestInvalid:
+    return RequestInvalid(f"{field}: {text}", problems=[Problem(field, text)])
+
+
+def _check_time(for_s: float) -> None:
+    if not 0 < for_s <= breakpoint_s_max:
+        raise _invalid_field(
+            "for_s", f"a breakpoint lasts for more than 0 and at most {breakpoint_s_max:.0f} seconds"
+        )
+
+
+def _suggestion(step: str, steps: Collection[str]) -> str:
+    matches = get_close_matches(step, sorted(steps), n=3)
+    if matches:
+        return f"; did you mean {' or '.join(matches)}?"
+    return f"; it has {', '.join(list(steps)[:10])}{' …' if len(steps) > 10 else ''}"
+
+
+def _compile_condition(text: str, steps: Collection[str]) -> CompiledExpression:
+    """Raises RequestInvalid; ExpressionInvalid, with the place in the text."""
+    if len(text) > condition_chars_max:
+        raise _invalid_field(
+            "when", f"it has {len(text)} characters (limit condition_chars_max: {condition_chars_max})"
+        )
+    try:
+        condition = compile_expression(text)
+        if condition.secrets:
+            raise ExpressionError("a condition cannot read secrets", max(text.find("secrets"), 0))
+        for step, start, *_ in references_in(text):
+            if step not in steps:
+                raise ExpressionError(
+                    f"the workflow has no step {step!r}{_suggestion(step, sorted(steps))}", start
+                )
+    except ExpressionError as error:
+        raise ExpressionInvalid(error.reason, position=error.position, field="when") from None
+    return condition

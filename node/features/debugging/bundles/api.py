@@ -1,0 +1,106 @@
+"""/v1/executions/{id}/bundle: an execution and its children as one file."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+from node.api.openapi.schema import TEXT, query
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.problems import invalid_query
+from node.api.responses.replies import AnyReply, Reply, as_json, header_lines
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.api.shared.step_logs import StepLogSource
+from node.authorization.permissions import Permission
+from node.caller import masked_reads
+from node.cluster.payloads.offload import offload_if_large
+from node.errors import Conflict, RequestInvalid
+from node.features.debugging.bundles.format.value_selectors import ALL, parse_selectors
+from node.features.debugging.bundles.queries import GetBundle
+from node.features.debugging.bundles.state import RecordExport
+from node.language import codec
+
+TAG: Final = "executions"
+
+log_lines_max: Final = 10_000
+log_bytes_max: Final = 8 * 1024 * 1024
+"""Of the logs in a bundle, as JSON. Beyond these it has the last lines of the execution and its nearest children."""
+_ZIP: Final = "application/zip"
+
+
+@Route(
+    "GET /v1/executions/{id}/bundle",
+    "getBundle",
+    Permission.READ,
+    {200: ""},
+    parameters=(
+        query(
+            "values",
+            TEXT,
+            "Which values are real, with commas between: node.price, node.rows[2], inputs.total; * for all, and for "
+            "the texts of errors. All others are stand-ins.",
+        ),
+        query("logs", {"type": "boolean"}, "With values=*: adds what the steps printed and logged."),
+    ),
+    problems=(400, 404, 409, 413, 422, 429, 503),
+    content=_ZIP,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_bundle(call: Call) -> AnyReply:
+    """An execution and its children as one file, which `debug` and `replay` take in place of an id.
+
+    It leaves a record in the audit log.
+    """
+    query = call.query()
+    try:
+        values = parse_selectors(query.get("values", ""))
+    except RequestInvalid as error:
+        raise invalid_query("values", error.message) from None
+    with_logs = query.flag("logs") and ALL in values
+    id = await execution_id_of(call)
+    if (
+        call.node.level() < RecordExport.feature_level
+    ):  # a leader of an earlier release does not know the question
+        with masked_reads():
+            await call.node.engine.get(id)
+        raise Conflict(
+            f"executions are exported from feature level {RecordExport.feature_level} of the cluster on: "
+            "upgrade all nodes first"
+        )
+    made = await call.call_leader(GetBundle(id, values, with_logs))
+    logs = await _logs(call, made.ids) if with_logs else {}
+    size = len(made.file) + 200 * sum(map(len, logs.values()))
+    headers = header_lines({"Content-Disposition": f'attachment; filename="{id}.tnx"'})
+    return Reply(
+        await offload_if_large(size, partial(_file, made.file, logs)), content_type=_ZIP, headers=headers
+    )
+
+
+async def _logs(call: Call, ids: Sequence[str]) -> dict[str, list[dict[str, Any]]]:
+    """Who may read an execution may read its lines."""
+    logs: dict[str, list[dict[str, Any]]] = {}
+    lines_left, bytes_left = log_lines_max, log_bytes_max
+    for service in [
+        service for service in call.node.background.values() if isinstance(service, StepLogSource)
+    ]:
+        for id in ids:
+            if lines_left <= 0 or bytes_left <= 0:
+                break
+            lines = await call.node.opening.texts(await service.told_lines(id, lines_left))
+            first = len(lines)
+            while first and (bytes_left := bytes_left - len(as_json(lines[first - 1]))) >= 0:
+                first -= 1
+            if first < len(lines):
+                logs[id], lines_left = lines[first:], lines_left - len(lines) + first
+    return logs
+
+
+def _file(made: bytes, logs: dict[str, list[dict[str, Any]]]) -> bytes:
+    data: bytes = codec.decode(made).data
+    if not logs:
+        return data
+    from node.features.debugging.bundles.format.file import with_logs  # most nodes never need it
+
+    return with_logs(data, logs)

@@ -1,0 +1,199 @@
+"""The ZIP around the files of a bundle. It is read in memory and nothing is written; no header is believed."""
+
+from __future__ import annotations
+
+import io
+import re
+import struct
+import zipfile
+import zlib
+from collections.abc import Mapping
+from typing import Final
+
+from node.errors import TooLarge
+from node.features.debugging.bundles.format import file_limits as limits
+from node.features.debugging.bundles.format.errors import BundleInvalid, quoted
+
+VERSIONS: Final = "versions.json"
+_NUMBER: Final = "[1-9][0-9]{0,5}"
+_KNOWN_FILE: Final = re.compile(
+    rf"(?:versions|logs|definition|definitions/{_NUMBER}|(?:children/{_NUMBER}/)?(?:recording|events))\.json"
+)
+_DESKTOP_METADATA: Final = re.compile(
+    r"(?:\A|/)(?:__MACOSX/|(?:\._[^/]*|\.DS_Store|Thumbs\.db|desktop\.ini)\Z)", re.IGNORECASE
+)
+_DIRECTORY_BYTES_MAX: Final = limits.files_max * 200
+_PIECE_BYTES: Final = 1024 * 1024
+_FAST_BYTES: Final = 16 * 1024  # below this, compressing better saves less than it takes
+_ENCRYPTED: Final = 0x41
+_FILE_HEADER: Final = struct.Struct("<5H3I2H")  # of a file: before it, and again in the directory
+_END: Final = struct.Struct("<4s4H2IH")
+_IN_1980: Final = 0x21
+_BY_UNIX: Final = struct.pack("<2B", 20, 3)
+_OWNER_ONLY_MODE: Final = 0o100600 << 16
+_CORRUPTION_ERRORS: Final = (
+    zipfile.BadZipFile,
+    zlib.error,
+    struct.error,
+    EOFError,
+    ValueError,
+    OverflowError,
+    NotImplementedError,
+)
+_RESEND_HINT: Final = "have it sent or exported again"
+
+
+def build_zip(files: Mapping[str, bytes], *, to: bytes = b"") -> bytes:
+    """`to`: a ZIP of this function that they are added to. Unzipped, they are for their owner only. `zipfile` takes
+    twice as long for a small one. Raises TooLarge."""
+    sizes = [*map(len, files.values())]
+    at, body, directory = 0, [], []
+    if to:
+        sizes += [member.file_size for member in zipfile.ZipFile(io.BytesIO(to)).infolist()]
+        at = _END.unpack(to[-_END.size :])[-2]
+        body, directory = [to[:at]], [to[at : -_END.size]]
+    if len(sizes) > limits.files_max:
+        raise TooLarge(f"a bundle would have more than {limits.files_max} files (files_max)")
+    if sum(sizes) > limits.unpacked_bytes_max:
+        raise TooLarge(
+            f"a bundle would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
+        )
+    for name, content in files.items():
+        data = _deflated(content)
+        header = _FILE_HEADER.pack(
+            20,
+            0,
+            zipfile.ZIP_DEFLATED,
+            0,
+            _IN_1980,
+            zlib.crc32(content),
+            len(data),
+            len(content),
+            len(name),
+            0,
+        )
+        head = b"PK\3\4" + header + name.encode("ascii")
+        where = struct.pack("<3H2I", 0, 0, 0, _OWNER_ONLY_MODE, at)
+        body += head, data
+        directory.append(b"PK\1\2" + _BY_UNIX + header + where + name.encode("ascii"))
+        at += len(head) + len(data)
+    end = _END.pack(b"PK\5\6", 0, 0, len(sizes), len(sizes), sum(map(len, directory)), at, 0)
+    return b"".join([*body, *directory, end])
+
+
+def _deflated(content: bytes) -> bytes:
+    level, memory = (1, 4) if len(content) < _FAST_BYTES else (3, zlib.DEF_MEM_LEVEL)
+    deflating = zlib.compressobj(level, zlib.DEFLATED, -zlib.MAX_WBITS, memory)
+    return deflating.compress(content) + deflating.flush()
+
+
+class BundleArchive:
+    """The files of a ZIP, by their names below the folder that has `versions.json`. All raise BundleInvalid."""
+
+    def __init__(self, data: bytes) -> None:
+        self._left = limits.unpacked_bytes_max
+        try:
+            self._zip = zipfile.ZipFile(_BoundedReader(data))
+        except _CORRUPTION_ERRORS:
+            raise BundleInvalid(_explain_invalid_zip(data)) from None
+        self._members = _members_of(self._zip.infolist())
+
+    @property
+    def names(self) -> list[str]:
+        """But for folders, and what a desktop has added."""
+        return list(self._members)
+
+    def check_names(self) -> None:
+        """All are those of a bundle."""
+        for name in self._members:
+            if not _KNOWN_FILE.fullmatch(name):
+                raise BundleInvalid(f"it has a file {quoted(name)}, which no bundle has: take that out")
+
+    def read(self, name: str) -> bytes:
+        """One file."""
+        member = self._members.get(name)
+        if member is None:
+            raise BundleInvalid(f"it lacks the file {quoted(name)}")
+        if member.flag_bits & _ENCRYPTED:
+            raise BundleInvalid("this ZIP has a password: unzip it, and zip its files again without one")
+        if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
+            method = zipfile.compressor_names.get(member.compress_type, "an unknown method")  # type: ignore[attr-defined]
+            raise BundleInvalid(f"{name} is compressed by {method}: zip the files again, by deflate")
+        if member.file_size > self._left:
+            raise _too_big()
+        content = io.BytesIO()
+        try:
+            with self._zip.open(member) as file:
+                while piece := file.read(_PIECE_BYTES):
+                    self.count(len(piece))
+                    content.write(piece)
+        except _CORRUPTION_ERRORS:
+            raise BundleInvalid(
+                f"{name} in it is damaged: it is not what the ZIP says of it; {_RESEND_HINT}"
+            ) from None
+        return content.getvalue()
+
+    def count(self, size: int) -> None:
+        """So many more bytes come of it."""
+        self._left -= size
+        if self._left < 0:
+            raise _too_big()
+
+
+class _BoundedReader(io.BytesIO):
+    """`zipfile` reads the list of files in one piece, and makes an object of each before anybody can count them."""
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        if size is not None and size > _DIRECTORY_BYTES_MAX:
+            raise _too_many()
+        return super().read(size)
+
+
+def _members_of(members: list[zipfile.ZipInfo]) -> dict[str, zipfile.ZipInfo]:
+    if len(members) > limits.files_max:
+        raise _too_many()
+    found: dict[str, zipfile.ZipInfo] = {}
+    for member in members:
+        name = member.orig_filename.replace("\\", "/").removeprefix("./")
+        if name.startswith("/") or ".." in name.split("/"):
+            raise BundleInvalid(f"it has a file {quoted(name)}, whose name leads out of its folder")
+        if not name or name.endswith("/") or _DESKTOP_METADATA.search(name):
+            continue
+        if name in found:
+            raise BundleInvalid(f"it has the file {quoted(name)} twice")
+        found[name] = member
+    if VERSIONS in found:
+        return found
+    folders = [name.removesuffix(VERSIONS) for name in found if name.endswith("/" + VERSIONS)]
+    if len(folders) > 1:
+        raise BundleInvalid(f"this ZIP has the files of {len(folders)} bundles: zip each by itself")
+    if not folders:
+        inner = next((name for name in found if name.lower().endswith((".tnx", ".age"))), None)
+        hint = "" if inner is None else f"; unzip it, and give {quoted(inner)}"
+        raise BundleInvalid(f"this ZIP is no bundle: it has no {VERSIONS}{hint}")
+    for name in found:
+        if not name.startswith(folders[0]):
+            raise BundleInvalid(f"it has a file {quoted(name)} beside the bundle's folder: take that out")
+    return {name.removeprefix(folders[0]): member for name, member in found.items()}
+
+
+def _explain_invalid_zip(data: bytes) -> str:
+    if not data:
+        return f"it is empty; {_RESEND_HINT}"
+    if data.startswith(b"PK"):
+        return f"this ZIP is cut short or damaged; {_RESEND_HINT}, as a binary file"
+    if data.startswith(b"version https://git-lfs"):
+        return "this is a pointer of Git LFS, and not the file: run `git lfs pull`"
+    if data.startswith(b"\x1f\x8b"):
+        return "this is a gzip file, and a bundle is a ZIP: unpack it first"
+    if data.startswith((b"\xff\xfeP\0K\0", b"\xef\xbb\xbfPK")):
+        return f"this ZIP was saved as text, as by `>` in PowerShell; {_RESEND_HINT}, straight into a file"
+    return "this is no bundle, which is a ZIP that `thaiyyal-node debug ID --export FILE` makes"
+
+
+def _too_big() -> BundleInvalid:
+    return BundleInvalid(f"unpacked it has more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)")
+
+
+def _too_many() -> BundleInvalid:
+    return BundleInvalid(f"it has more than {limits.files_max} files (files_max)")

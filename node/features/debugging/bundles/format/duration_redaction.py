@@ -1,0 +1,155 @@
+"""How long a step was to wait, where values have decided that: no more of it stays than the events tell. Pure.
+
+The end of such a wait moves to the next moment at which a timer has rung; without one, to a day after the last event.
+So it comes before and after the same moves as it did.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.replay.source import RecordingSource
+from node.coordinator.run import commands as c
+from node.coordinator.run.recordings.recorded_events import LookupKind, LookupResult
+from node.coordinator.state.executions.approval_request import ApprovalRequest
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, steps_of
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution, InheritedProgress, LoopBody, Stage
+from node.features.debugging.bundles.format.visitor import RecordingVisitor
+from node.features.debugging.bundles.format.vocabulary import PublicVocabulary
+from node.language.messages import BREAKPOINT, ApprovalPrompt, ControlPlan, Wait
+
+_DAY_S: Final = 86_400.0
+_EPSILON_S: Final = 1e-5
+
+
+class DurationRedactor(RecordingVisitor):
+    """Of one execution. Its own walk gathers the moments, and adds the definitions to `words`."""
+
+    def __init__(self, source: RecordingSource, vocabulary: PublicVocabulary) -> None:
+        self._vocabulary = vocabulary
+        self._programs: dict[bytes, Program] = {}
+        self._fired_times = {0.0}
+        self._limits: set[float] = set()
+        """At which a step may have used up its timeout_s: a wait that ends before has to go on doing so."""
+        self._first_waits: dict[tuple[str, tuple[int, ...]], float] = {}
+        self._left: set[tuple[str, tuple[int, ...], float]] = set()
+        self._last = 0.0
+        self.source(source)
+        self._limits |= {self._first_waits.get((step, path), 0.0) + left for step, path, left in self._left}
+        self._last_fired, self._far = max(self._fired_times), self._last + _DAY_S
+        self._boundaries = sorted(self._fired_times | {limit - _EPSILON_S for limit in self._limits})
+
+    def struct(self, struct: Any) -> Any:
+        """See Walk."""
+        self._last = max(self._last, self.at)
+        if self.plan.hash not in self._programs:
+            self._programs[self.plan.hash] = Program(self.plan)
+            self._vocabulary.add(self.plan, self.payload)
+        if isinstance(struct, c.TimerFired):
+            self._fired_times.add(self.at)
+        elif isinstance(struct, JournalEntry) and struct.kind == EntryKind.FIRED:
+            self._fired_times.add(struct.at)
+        elif isinstance(struct, Attempt) and struct.expires:
+            self._limits.add(struct.expires)
+        elif isinstance(struct, c.Completed) and struct.result.wait is not None:
+            self._first_waits[_first_step(self.plan, struct.segment), struct.path] = (
+                self.at
+            )  # it goes backwards
+            if (timeout_s := self._programs[self.plan.hash].timeouts[struct.segment]) is not None:
+                self._limits.add(self.at + timeout_s)
+        elif isinstance(struct, Execution | LoopBody):
+            for segment, brought in (struct.brought or {}).items():
+                if brought.expires_s is not None:
+                    self._left.add((_first_step(self.plan, segment), struct.path, brought.expires_s))
+        return struct
+
+    def redact(self, struct: Any, visitor: RecordingVisitor) -> Any:
+        """Any struct that this other walk comes to."""
+        plan = visitor.plan
+
+        def is_computed(step: str) -> bool:
+            return not self._vocabulary.has_fixed_times(plan, step)
+
+        if isinstance(struct, Wait) and is_computed(visitor.step_id(struct.step)):
+            return replace(
+                struct,
+                duration_s=self._seconds(visitor.at, struct.duration_s),
+                until=None if struct.until is None else self._round_up(max(struct.until, _EPSILON_S)),
+                ask=self._redact_approval(visitor.at, struct.ask),
+            )
+        if (
+            isinstance(struct, JournalEntry)
+            and struct.kind == EntryKind.WAITING
+            and not _is_breakpoint(struct)
+        ):
+            is_fixed = any(not is_computed(step) for _, step in steps_of(struct, plan)[:1])
+            return struct if is_fixed else replace(struct, number=self._round_up(struct.number))
+        if isinstance(struct, Attempt) and struct.stage in (Stage.TIMER, Stage.SIGNAL):
+            is_unchanged = struct.due == struct.expires or not is_computed(_first_step(plan, struct.segment))
+            return struct if is_unchanged else replace(struct, due=self._round_up(struct.due))
+        if (
+            isinstance(struct, LookupResult)
+            and struct.about == LookupKind.KEYED
+            and isinstance(struct.answer, float)
+        ):
+            is_unchanged = not is_computed(_first_step(plan, struct.segment))
+            return struct if is_unchanged else replace(struct, answer=self._round_up(struct.answer))
+        if isinstance(struct, ApprovalRequest) and is_computed(_first_step(plan, struct.segment)):
+            return replace(
+                struct,
+                until=self._round_up(struct.until),
+                ask=self._redact_approval(struct.since, struct.ask),
+                remind_at=struct.remind_at if struct.remind_at <= self._last_fired else self._far,
+                escalate_at=struct.escalate_at if struct.escalate_at <= self._last_fired else self._far,
+            )
+        if isinstance(struct, Execution | LoopBody) and struct.brought:
+            brought = dict(struct.brought)
+            for segment, each in brought.items():
+                if is_computed(step := _first_step(plan, segment)):
+                    brought[segment] = self._redact_inherited(
+                        self._first_waits.get((step, struct.path)), each
+                    )
+            return replace(struct, brought=brought)
+        return struct
+
+    def _round_up(self, due: float) -> float:
+        """0 is none."""
+        at = bisect_left(self._boundaries, due)
+        return due and (self._boundaries[at] if at < len(self._boundaries) else self._far)
+
+    def _seconds(self, since: float, seconds: float | None) -> float | None:
+        if seconds is None or not seconds > 0:
+            return seconds and 0.0
+        due = self._round_up(since + seconds)
+        seconds = due - since
+        while since + seconds > due:
+            seconds = math.nextafter(seconds, 0.0)
+        return seconds
+
+    def _redact_approval(self, since: float, ask: ApprovalPrompt | None) -> ApprovalPrompt | None:
+        """Reminders that have come tell their rhythm."""
+        if ask is None:
+            return None
+        remind_s, escalate_s = [
+            each if not each or since + each <= self._last_fired else self._far - since
+            for each in (ask.remind_s, ask.escalate_s)
+        ]
+        return replace(ask, remind_s=remind_s, escalate_s=escalate_s)
+
+    def _redact_inherited(self, waits_at: float | None, brought: InheritedProgress) -> InheritedProgress:
+        left_s = brought.left_s and _DAY_S if waits_at is None else self._seconds(waits_at, brought.left_s)
+        return replace(brought, left_s=left_s, until=brought.until and self._round_up(brought.until))
+
+
+def _is_breakpoint(entry: JournalEntry) -> bool:
+    return (entry.text or "").startswith(BREAKPOINT)
+
+
+def _first_step(plan: ControlPlan, segment: int) -> str:
+    """What waits begins its segment. A closed question may name one of the definition before a migration."""
+    return plan.step_ids[plan.segments[segment].steps[0]] if 0 <= segment < len(plan.segments) else ""

@@ -1,0 +1,91 @@
+"""What the numbers in a bundle would expand to, counted before anything is computed of it. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from node.coordinator.replay.source import AnyMove
+from node.coordinator.run import commands as c
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.state.state import Execution
+from node.features.debugging.bundles.format import file_limits as limits
+from node.language.loading.loader import edges_max, steps_max
+from node.language.messages import ControlPlan, Spawn
+
+_INDEX_BYTES: Final = 8  # of a round, in the path of an event
+
+
+class ExpansionCounter:
+    """Of the executions of one bundle. `level`: the highest feature level that one of them ran under."""
+
+    def __init__(self) -> None:
+        self.level = 0
+        self._events = 0
+        self._event_bytes = 0
+        self._rounds = 0
+
+    def problem_with(self, record: Execution, plan: ControlPlan, moves: Sequence[AnyMove]) -> str | None:
+        """Counts one more. What no execution has, or which bound is passed."""
+        if (
+            len(plan.step_ids) > steps_max
+            or len(plan.segments) > steps_max
+            or len(plan.edges) > edges_max * 2
+        ):
+            return f"its plan has more than {steps_max} steps, or too many edges"
+        if problem := self._problem_with_events(record, plan):
+            return problem
+        implicit_reports = [
+            record.told,
+            *(move.count for move in moves if isinstance(move, m.JournaledReports)),
+        ]
+        if min(implicit_reports) < 0 or sum(implicit_reports) > len(record.journal):
+            return "its recording counts reports that its events lack"
+        if any(isinstance(move, m.PlainStart) for move in moves[1:]):
+            return "its recording begins twice"
+        for move in moves:
+            if isinstance(move, m.PlainStart | m.RecordSnapshot | m.RulesChanged):
+                self.level = max(self.level, move.rules.level)
+        return self._problem_with_loops(plan, moves)
+
+    def _problem_with_events(self, record: Execution, plan: ControlPlan) -> str | None:
+        """An entry names a task, and makes an event for each of its steps."""
+        ids, steps = plan.step_ids, [at for segment in plan.segments for at in segment.steps]
+        if len(steps) > len(ids) or not all(0 <= at < len(ids) for at in steps):
+            return "the tasks of its plan have steps that the workflow lacks"
+        sizes = [(len(each.steps), sum([len(ids[at]) for at in each.steps])) for each in plan.segments]
+        for entry in record.journal:
+            count, size = len(entry.steps or ()) or 1, 0
+            if entry.steps is None and entry.segment >= 0:
+                if entry.segment >= len(sizes):
+                    return f"its events name the task {entry.segment}, which its plan lacks"
+                count, size = sizes[entry.segment]
+            self._events += count
+            self._event_bytes += size + count * len(entry.path) * _INDEX_BYTES
+        if self._events > limits.events_max:
+            return f"its history names steps more than {limits.events_max} times (events_max)"
+        if self._event_bytes > limits.unpacked_bytes_max:
+            return f"its history would have more than {limits.unpacked_bytes_max} bytes (unpacked_bytes_max)"
+        return None
+
+    def _problem_with_loops(self, plan: ControlPlan, moves: Sequence[AnyMove]) -> str | None:
+        spawns = list(_spawns(moves))
+        if not spawns:
+            return None
+        self._rounds += sum([len(spawn.items) for _, spawn in spawns])
+        if self._rounds > limits.rounds_max:
+            return f"its loops have more than {limits.rounds_max} rounds (rounds_max)"
+        tasks = Counter(segment.scope for segment in plan.segments)
+        bodies = {segment.index: tasks[segment.body] for segment in plan.segments if segment.body is not None}
+        for segment, spawn in spawns:
+            if min(len(spawn.items), spawn.max_concurrency) * bodies.get(segment, 1) > limits.open_tasks_max:
+                return f"a loop of it has more than {limits.open_tasks_max} tasks at once (open_tasks_max)"
+        return None
+
+
+def _spawns(moves: Sequence[AnyMove]) -> Iterator[tuple[int, Spawn]]:
+    for move in moves:
+        command = move.command if isinstance(move, m.CommandApplied) else None
+        if isinstance(command, c.Completed) and command.result.spawn is not None:
+            yield command.segment, command.result.spawn

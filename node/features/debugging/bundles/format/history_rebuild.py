@@ -1,0 +1,56 @@
+"""The history of an execution whose values were opened or replaced, in the words of the run rule for these. Pure.
+
+The rule puts texts together: of an error and the beginning of its item, of a reason, of sizes. A history that had other
+words than it makes would end the moments there. Only words are taken over; what happened, and when, has to be the same.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from node.coordinator.replay.source import RecordingSource
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry, operation_of
+from node.coordinator.state.state import encode_execution
+from node.language import codec
+from node.language.messages import ControlPlan
+from node.language.v2.steps.control import caught_error
+
+
+def rebuild_history(source: RecordingSource) -> RecordingSource:
+    """As far as it is recorded."""
+    timeline = _RebuildingTimeline(source)
+    while not timeline.advance(10_000):
+        pass
+    record = timeline.record
+    ids = timeline.definition.plan.step_ids
+    caught = {each.step: each.value for each in timeline.results if each.how == "caught" and not each.path}
+    for step, value in record.outputs.items():
+        if ids[step] in caught and value and caught_error(codec.decode(value)) is not None:
+            record.outputs[step] = caught[ids[step]]
+    if timeline.turns and timeline.turns[-1].entries == len(record.journal):
+        last = timeline.after(len(timeline.turns) - 1)
+        record.error, record.paused = last.error, last.paused
+    return replace(source, record=encode_execution(record))
+
+
+class _RebuildingTimeline(Timeline):
+    def first_divergent_event(self, journal: list[JournalEntry], since: int, plan: ControlPlan) -> int | None:
+        stored = self.record.journal
+        for at in range(since, min(len(journal), len(stored))):
+            made, original = journal[at], stored[at]
+            if made != original and _entry_key(made) == _entry_key(original):
+                number = made.number if made.kind == EntryKind.WAITING else original.number
+                stored[at] = replace(
+                    original, error=made.error, text=made.text, usage=made.usage, number=number
+                )
+        return super().first_divergent_event(journal, since, plan)
+
+
+def _entry_key(entry: JournalEntry) -> tuple[object, ...]:
+    what: object = None
+    if entry.kind == EntryKind.OPERATION:
+        what = [operation_of(entry).get(name) for name in ("event", "step")]
+    elif entry.kind in (EntryKind.WAITING, EntryKind.FINISHED):
+        what = (entry.text or "").partition(" ")[0]
+    return entry.kind, entry.at, entry.path, entry.attempt, entry.error and entry.error.node, what

@@ -1,0 +1,59 @@
+"""The job that makes a bundle's file, in the leader's process for jobs."""
+
+from __future__ import annotations
+
+import os
+import time
+from functools import cache
+from importlib.metadata import version
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.replay.jobs import RecordingJob, RecordingReader
+from node.errors import TooLarge
+from node.language import codec
+from node.language.values import Bytes
+from node.values.fields import BigValue
+
+bundle_bytes_max: Final = 31 * 1024 * 1024
+"""Of the ZIP that the leader makes: it has to fit into one answer between nodes."""
+
+
+class ExportedBundleFile(Struct, frozen=True):
+    """`file`: as a value, sealed if any in it was. `ids`: of the executions in it."""
+
+    file: BigValue
+    ids: list[str]
+
+
+class ExportBundleJob(RecordingJob[ExportedBundleFile], frozen=True, tag="MakeBundle"):
+    """`values`: as `names_in` gives them."""
+
+    is_bulk = True
+    advice = "export one of its children, or look at it in the cluster, by its id"
+    values: tuple[str, ...]
+
+    def execute(self, reader: RecordingReader) -> ExportedBundleFile:
+        """Raises NotFound, NotRecorded, RequestInvalid, TooLarge."""
+        # The leader needs this class, and nothing of what it does.
+        from node.coordinator.replay.process.reader import ClusterRecordingReader
+        from node.features.debugging.bundles.format.builder import build_bundle
+        from node.features.debugging.bundles.format.file import pack_bundle
+        from node.features.debugging.bundles.format.placeholders import KEY_BYTES
+
+        assert isinstance(reader, ClusterRecordingReader), "a bundle is made of what a cluster has"
+        key = os.urandom(KEY_BYTES)
+        bundle = build_bundle(reader, self.id, self.values, version=_release(), now=time.time(), key=key)
+        file = Bytes(pack_bundle(bundle))
+        if len(file.data) > bundle_bytes_max:
+            size = f"{len(file.data)} bytes (bundle_bytes_max: {bundle_bytes_max})"
+            raise TooLarge(f"the bundle of execution {self.id} would have {size}; {self.advice}")
+        return ExportedBundleFile(
+            reader.encrypt(file) if reader.has_decrypted else codec.encode(file), list(bundle.sources)
+        )
+
+
+@cache
+def _release() -> str:
+    return version("thaiyyal-node")

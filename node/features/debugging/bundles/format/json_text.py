@@ -1,0 +1,152 @@
+"""The files of a bundle as texts: written for people, and read however an editor has saved them. Pure."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from itertools import filterfalse
+from typing import Any, Final
+from zlib import crc32
+
+import msgspec
+
+from node.features.debugging.bundles.format import file_limits as limits
+from node.features.debugging.bundles.format.errors import BundleInvalid
+from node.language.loading.loader import body_bytes_max
+from node.language.loading.source import SourceInvalid, decode_text, encoding_of
+from node.language.packages.pins import PINS_PREFIX
+
+_INDENTED_BYTES_MAX: Final = 64 * 1024  # above this a move or an entry has one line
+_PIECE_BYTES: Final = 1024 * 1024
+_ITEM_BYTES: Final = 64
+_WIDE: Final = 4  # one character makes Python take so many bytes for each of its text
+_NON_STRUCTURAL_BYTES: Final = bytes(set(range(256)) - set(b"[{,:"))
+_PINNED: Final = PINS_PREFIX.encode()
+_PINNED_COMPACT: Final = _PINNED.replace(b" ", b"")
+
+_pack: Final = msgspec.msgpack.Encoder().encode
+_parse: Final = msgspec.json.Decoder().decode
+_print: Final = msgspec.json.Encoder().encode
+
+
+def format_document(document: Any) -> bytes:
+    """JSON, on lines."""
+    text = _print(document)
+    if len(text) <= _INDENTED_BYTES_MAX:
+        return msgspec.json.format(text, indent=1) + b"\n"
+    return text.replace(b',{"is":', b',\n{"is":').replace(b',{"kind":', b',\n{"kind":') + b"\n"
+
+
+def checksum_of(document: Any) -> int:
+    """Of what it says, however that is written. It tells an edit, and proves nothing. Raises OverflowError."""
+    return crc32(_pack(document))
+
+
+class ParseMemoryBudget:
+    """Counts what the JSON of one bundle would take of it, before that is taken."""
+
+    def __init__(self) -> None:
+        self._texts: list[bytes] = []
+        self._bytes = 0
+        self._size = 0
+
+    def take(self, text: bytes) -> bool:
+        """False: with this it is more than `parsed_bytes_max`."""
+        self._texts.append(text)
+        self._bytes += len(text)
+        if self._bytes * (1 + _ITEM_BYTES) > limits.parsed_bytes_max:  # else it cannot be
+            self._size += sum(map(_size_of, self._texts))
+            self._texts.clear()
+        return self._size <= limits.parsed_bytes_max
+
+
+def _size_of(text: bytes) -> int:
+    """Commas and brackets within texts are no elements."""
+    size, within = len(text), 0
+    begun, is_wide = 0, False  # of what goes on in the next piece
+    for escape, plain in ((b"\\\\", b"__"), (b'\\"', b"__"), (b"\\u", b"\xff_")):
+        text = text.replace(escape, plain)
+    for at in range(0, len(text), _PIECE_BYTES):
+        pieces = text[at : at + _PIECE_BYTES].split(b'"')
+        size += _ITEM_BYTES * len(b"".join(pieces[within::2]).translate(None, _NON_STRUCTURAL_BYTES))
+        within = (within + len(pieces) - 1) % 2
+        begun, is_wide = begun + len(pieces[0]), is_wide or not pieces[0].isascii()
+        if len(pieces) > 1:
+            size += (_WIDE - 1) * (begun * is_wide + sum(map(len, filterfalse(bytes.isascii, pieces[1:-1]))))
+            begun, is_wide = len(pieces[-1]), not pieces[-1].isascii()
+        if size > limits.parsed_bytes_max:
+            break
+    return size + (_WIDE - 1) * begun * is_wide
+
+
+def parse_document(name: str, content: bytes, memory: ParseMemoryBudget) -> Any:
+    """Raises BundleInvalid, RecursionError."""
+    text = _utf8(name, content)
+    if not memory.take(text):
+        raise BundleInvalid(
+            f"its JSON would take more than {limits.parsed_bytes_max} bytes of memory (parsed_bytes_max)"
+        )
+    try:
+        return _parse(text)
+    except UnicodeDecodeError:
+        raise BundleInvalid(f"{name} is not UTF-8 text: save it as UTF-8") from None
+    except msgspec.DecodeError as error:
+        reason, _, at = str(error).removeprefix("JSON is malformed: ").partition(" (byte ")
+        line = f", line {text.count(10, 0, int(at[:-1])) + 1}" if at[:-1].isdigit() else ""
+        raise BundleInvalid(f"{name}{line}: this is no JSON: {reason}") from None
+
+
+def _utf8(name: str, content: bytes) -> bytes:
+    encoding, mark_length = encoding_of(content)
+    if encoding == "utf-8":
+        return content[mark_length:]
+    try:
+        return decode_text(content).encode()
+    except SourceInvalid as error:
+        raise BundleInvalid(f"{name}: {error.message}") from None
+
+
+def format_definition(payload: bytes) -> bytes:
+    """On lines, where its very bytes can be had back from that."""
+    if len(payload) <= _INDENTED_BYTES_MAX:
+        with contextlib.suppress(msgspec.DecodeError, ValueError):
+            text = msgspec.json.format(payload, indent=1) + b"\n"
+            if payload in _compact_variants(text):
+                return text
+    return payload
+
+
+def parse_definition(
+    name: str, content: bytes, checksum: int | None, memory: ParseMemoryBudget, *, has_packages: bool
+) -> bytes:
+    """The one with this checksum, if only white space and escapes are others; else as it stands there. Raises
+    BundleInvalid, RecursionError."""
+    if len(content) <= body_bytes_max and crc32(content) == checksum:
+        return content
+    text = _utf8(name, content)
+    try:
+        compact = msgspec.json.format(text, indent=-1)
+    except (msgspec.DecodeError, ValueError):
+        parse_document(name, text, memory)
+        raise BundleInvalid(f"{name}: this is no JSON") from None
+    if len(compact) > body_bytes_max:
+        raise BundleInvalid(f"{name} has more than the {body_bytes_max} bytes that a workflow may have")
+    for payload in _compact_variants(compact):
+        if crc32(payload) == checksum:
+            return payload
+    parse_document(name, compact, memory)
+    return _pinned(compact) if has_packages else compact
+
+
+def _compact_variants(text: bytes) -> Iterator[bytes]:
+    """As a node may have kept it."""
+    compact = msgspec.json.format(text, indent=-1)
+    yield from (compact, _pinned(compact))
+    with contextlib.suppress(ValueError):
+        compact = json.dumps(json.loads(compact), ensure_ascii=False, separators=(",", ":")).encode()
+        yield from (compact, _pinned(compact))
+
+
+def _pinned(compact: bytes) -> bytes:
+    return _PINNED + compact[len(_PINNED_COMPACT) :] if compact.startswith(_PINNED_COMPACT) else compact

@@ -1,0 +1,61 @@
+"""A bundle is made by the leader, and is in the audit log before it goes out. From feature level 17 on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from node.cluster.rpc.queries import Query
+from node.coordinator.state.audit.audit_records import TEXT_CHARS_MAX
+from node.errors import Overloaded, StorageFull, Unavailable
+from node.features.debugging.bundles.state import RecordExport
+from node.values.fields import BigValue, Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class BundleExportResponse(Struct, frozen=True, array_like=True):
+    """`file`: as a value. `ids`: of the executions in it. `on_record`: the rows and classes of marked values that went
+    into it, which need no second record."""
+
+    file: BigValue
+    ids: list[str]
+    on_record: list[tuple[Plain, str]]
+
+
+class GetBundle(Query[BundleExportResponse], frozen=True):
+    """`values`: as `names_in` gives them. `with_logs`: whoever asks will add them. Raises NotFound, NotRecorded,
+    RequestInvalid, TooLarge, Overloaded and Unavailable."""
+
+    method = "engine.bundle"
+    asked_by = "any node"
+    execution_id: str
+    values: tuple[str, ...]
+    with_logs: bool
+
+    async def execute(self, leader: Coordinator) -> BundleExportResponse:
+        from node.features.debugging.bundles.format.job import ExportBundleJob  # most nodes never make one
+
+        leader.check_level(RecordExport.feature_level)
+        made, _, on_record = await leader.replays.compute(ExportBundleJob(self.execution_id, self.values))
+        try:
+            for about in _audit_details(self.values, len(made.ids) - 1, with_logs=self.with_logs):
+                await leader.propose(RecordExport(self.execution_id, about), size=len(about))
+        except (Overloaded, StorageFull) as error:
+            raise Unavailable(f"it cannot be recorded that you export this: {error.message}") from None
+        return BundleExportResponse(made.file, made.ids, on_record)
+
+
+def _audit_details(values: Sequence[str], children: int, *, with_logs: bool) -> Iterator[str]:
+    """In several records, where one has no room for all names."""
+    extras = [f"children: {children}"] * bool(children) + ["with logs"] * with_logs
+    text = "; ".join([*extras, "values:"])
+    for name in values or ("none",):
+        if len(text) + 2 + len(name) > TEXT_CHARS_MAX:
+            yield text
+            text = "more values:"
+        text += f" {name}" if text.endswith("values:") else f", {name}"
+    yield text

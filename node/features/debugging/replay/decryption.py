@@ -1,0 +1,89 @@
+"""Recorded values as the one who replays may see them: not sealed, and with their big parts."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from node.coordinator.replay.jobs import RecordingReader
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.language import codec
+from node.language.messages import SegmentResult, StepError, Task
+from node.values.encrypted_format import ENCRYPTED_MARKER, ENCRYPTED_TEXT_MARKER_BYTES
+from node.values.references import REFERENCE_MARKER
+
+Encoded = TypeVar("Encoded", bytes, bytes | None)
+
+
+class RecordingDecryptor:
+    """In a bundle nothing is sealed or lies elsewhere."""
+
+    def __init__(self, reader: RecordingReader) -> None:
+        self._reader = reader
+        self._is_plain = isinstance(reader, BundleRecordingReader)
+
+    @property
+    def masks(self) -> Collection[str]:
+        """That stand in the values which it has given."""
+        return (
+            self._reader.bundle.masked
+            if isinstance(self._reader, BundleRecordingReader)
+            else self._reader.masked
+        )
+
+    def value(self, value: Encoded) -> Encoded:
+        """Encoded again."""
+        if (
+            self._is_plain
+            or not value
+            or not (
+                REFERENCE_MARKER in value or ENCRYPTED_MARKER in value or ENCRYPTED_TEXT_MARKER_BYTES in value
+            )
+        ):
+            return value
+        return codec.encode(self._reader.decrypt(value))
+
+    def values(self, values: dict[int, bytes]) -> dict[int, bytes]:
+        """By step."""
+        return values if self._is_plain else {step: self.value(value) for step, value in values.items()}
+
+    def error(self, error: StepError | None) -> StepError | None:
+        """With its texts."""
+        if self._is_plain or error is None:
+            return error
+        text = self._reader.decrypt_text
+        return replace(error, message=text(error.message), item=text(error.item))
+
+    def task(self, task: Task) -> Task:
+        """With all that its steps see."""
+        if self._is_plain:
+            return task
+        more = {name: self.value(getattr(task, name)) for name in ("state", "context", "item", "resume")}
+        return replace(task, inputs=self.values(task.inputs), **more)
+
+    def result(self, result: SegmentResult) -> SegmentResult:
+        """With all that it brings."""
+        if self._is_plain:
+            return result
+        wait, spawn = result.wait, result.spawn
+        if wait is not None:
+            ask = wait.ask and replace(
+                wait.ask,
+                title=self.value(wait.ask.title),
+                values=[self.value(each) for each in wait.ask.values],
+            )
+            wait = replace(wait, data=self.value(wait.data), ask=ask)
+        if spawn is not None:
+            spawn = replace(
+                spawn, items=[self.value(each) for each in spawn.items], carry=self.value(spawn.carry)
+            )
+        return replace(
+            result,
+            outputs=self.values(result.outputs),
+            state=self.value(result.state),
+            error=self.error(result.error),
+            wait=wait,
+            spawn=spawn,
+        )

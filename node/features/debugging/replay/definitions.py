@@ -1,0 +1,266 @@
+"""The definition that a replay runs, compiled with today's code, and how it stands to one that was recorded."""
+
+from __future__ import annotations
+
+import json
+from collections import OrderedDict
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final
+
+from msgspec.structs import replace as with_fields
+
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.replay.process.messages import LanguageEnvironment
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.tables import encode
+from node.features.debugging.replay.renames import match_steps
+from node.features.debugging.replay.requests import has_external_effect
+from node.features.debugging.replay.requests.services import PERMISSIVE_SETTINGS
+from node.features.debugging.replay.step_order import steps_before
+from node.language.classification.reads import StepFlow, flows_of
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.messages import ControlPlan, SegmentPlan
+from node.language.packages.pins import Packages, pins_in
+from node.language.packages.placeholders import placeholder_packages_for
+from node.language.plan import Plan, StepPlan, compile_plan
+from node.language.policies.node_labels import placeholder_step_type, python_name
+from node.language.steps.base import Settings, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.plan import ITEM
+from node.language.v2.step_types import SHAPES
+
+editions_max: Final = 16
+"""Definitions that a process keeps compiled from one replay to the next; the one that was used longest ago goes."""
+REMOVED_PREFIX: Final = "\0"
+"""Before the id of a recorded step that the new definition has not: no step is called so."""
+
+
+class NotReplayed(Exception):
+    """Its text is the `why` of the verdict."""
+
+
+def anchor_of(segment: SegmentPlan) -> int:
+    """The step that a segment stands for: the one that waits, else its last."""
+    return segment.steps[0 if segment.effect == "wait" else -1]
+
+
+class DefinitionPairing:
+    """A recorded definition beside the new one. A step's *name* is its new id, or GONE and its old one."""
+
+    def __init__(self, old: Plan, program: Program, new: Plan) -> None:
+        control = program.plan
+        if tuple([step.id for step in old.steps]) != control.step_ids:
+            raise NotReplayed("this version orders the steps of its definition otherwise than it was run")
+        self.has_recorded_segments = [each.steps for each in old.segments] == [
+            each.steps for each in control.segments
+        ]
+        self.old = old if self.has_recorded_segments else replace(old, segments=control.segments)
+        self.program = program
+        self.new = new
+        self.pairs = match_steps(old, new)
+        self.renamed = self.pairs.renamed
+        self.names = [self.pairs.new_ids.get(step.id, REMOVED_PREFIX + step.id) for step in old.steps]
+        numbers = {step.id: step.index for step in new.steps}
+        self.new_numbers = [numbers.get(name) for name in self.names]
+        self.anchors = [self.names[anchor_of(segment)] for segment in control.segments]
+        pairs = [
+            (was, new.steps[at])
+            for was, at in zip(old.steps, self.new_numbers, strict=True)
+            if at is not None
+        ]
+        same = [
+            (was, step) for was, step in pairs if old.level == new.level and self._is_unchanged(was, step)
+        ]
+        self.unchanged = frozenset([step.index for _, step in same])
+        """New steps that say what they said."""
+        self.equivalent = frozenset(
+            [step.index for was, step in same if _signature(old, was) == _signature(new, step)]
+        )
+        """Those of them that ask the same if they see the same."""
+        self.has_same_inputs = old.level == new.level and repr(old.definition.inputs) == repr(
+            new.definition.inputs
+        )
+        by_steps = {tuple([self.new_numbers[at] for at in each.steps]): each for each in control.segments}
+        self.segments = {
+            each.index: by_steps[each.steps].index for each in new.segments if each.steps in by_steps
+        }
+        """New -> old, of those with the same steps."""
+        policies = {name: each.policy for name, each in zip(self.anchors, control.segments, strict=True)}
+        self.same_policies = frozenset(
+            [
+                each.index
+                for each in new.segments
+                if policies.get(new.steps[anchor_of(each)].id, 0) == each.policy
+            ]
+        )
+        self.has_same_layout = (
+            self.new_numbers == list(range(len(new.steps)))
+            and _layout(control) == _layout(new)
+            and (not self.has_recorded_segments or old.exits == new.exits)
+        )
+        self._reordered: dict[tuple[int, int], list[tuple[int, bool]]] = {}
+
+    def reordered(self, was: int, step: int, program: Program) -> list[tuple[int, bool]]:
+        """Old steps that one which asks would not come after (False), and waits that it would come after (True).
+
+        `was`, `step`: its old and its new number. `program`: the new one. A read counts only before a write."""
+        if self.has_same_layout:
+            return []
+        if (was, step) not in self._reordered:
+            then, now = steps_before(self.program, was), steps_before(program, step)
+            counting = {"write", "wait", *(["read"] if self.new.steps[step].effect == "write" else ())}
+            self._reordered[was, step] = [
+                (old.index, at in now)
+                for old, at in zip(self.old.steps, self.new_numbers, strict=True)
+                if at is not None
+                and (old.index in then) != (at in now)
+                and old.effect in (("wait",) if at in now else counting)
+                and has_external_effect(self.old, old)
+            ]
+        return self._reordered[was, step]
+
+    def _is_unchanged(self, was: StepPlan, step: StepPlan) -> bool:
+        ids = self.pairs.new_ids
+        sources = tuple([(ITEM if id == ITEM else ids.get(id), handle) for id, handle in was.sources])
+        text = _settings_json(step)
+        names_another = any(id in text for pair in self.renamed.items() for id in pair)
+        return (was.type, sources, _settings_json(was)) == (
+            step.type,
+            step.sources,
+            text,
+        ) and not names_another
+
+
+def _settings_json(step: StepPlan) -> str:
+    raw = step.step.raw
+    if raw is not None and step.type in SHAPES:
+        raw = {name: value for name, value in raw.items() if name != "label"}
+    return json.dumps(raw, default=repr, ensure_ascii=False)
+
+
+def _signature(plan: Plan, step: StepPlan) -> object:
+    found = plan.definition.type_of(step.step)
+    if found is None or found.parameters is None:
+        return None
+    return found.package, found.parameters, found.parameters.schema
+
+
+def _layout(plan: Plan | ControlPlan) -> object:
+    return [with_fields(segment, policy=None, needs=()) for segment in plan.segments], plan.edges, plan.bodies
+
+
+@dataclass(eq=False)
+class ReplayDefinition:
+    """`functions`: the names of those whose code is here."""
+
+    plan: Plan
+    settings: Settings
+    functions: frozenset[str]
+    key_objects: object  # keeps alive what it is found by
+    pairings: dict[bytes, DefinitionPairing] = field(default_factory=dict)
+    instrumented: Plan | None = None  # see tasks.py
+    instrumented_with_masks: Plan | None = None
+
+    @cached_property
+    def compiled(self) -> CompiledDefinition:
+        """For `InProcess`."""
+        plan, control = self.plan, self.program.plan
+        return CompiledDefinition(
+            plan.hash, plan.definition.canonical, control, encode(control), plan.workflow_id
+        )
+
+    @cached_property
+    def program(self) -> Program:
+        """For the run rule."""
+        return Program(self.plan.control())
+
+    @cached_property
+    def numbers(self) -> dict[str, int]:
+        """Of steps, by id."""
+        return {step.id: step.index for step in self.plan.steps}
+
+    @cached_property
+    def python(self) -> list[str]:
+        """By step: its function; "" for a built-in one."""
+        return [python_name(step.step, self.plan.level) for step in self.plan.steps]
+
+    @cached_property
+    def flows(self) -> tuple[StepFlow, ...]:
+        """The values that each step reads."""
+        return flows_of(self.plan)
+
+    @cached_property
+    def effect_steps(self) -> frozenset[int]:
+        """Steps that read, write or wait."""
+        return frozenset([step.index for step in self.plan.steps if has_external_effect(self.plan, step)])
+
+    @cached_property
+    def steps_without_code(self) -> frozenset[int]:
+        """Steps that only compute, and whose code is not here."""
+        steps = [at for at, name in enumerate(self.python) if name and name not in self.functions]
+        return frozenset(steps) - self.effect_steps
+
+    def pairing(self, old: Plan, program: Program) -> DefinitionPairing:
+        """With a definition that its execution has had."""
+        found = self.pairings.get(old.hash)
+        if found is None or found.program.plan != program.plan:
+            if len(self.pairings) >= editions_max:
+                self.pairings.clear()
+            found = self.pairings[old.hash] = DefinitionPairing(old, program, self.plan)
+        return found
+
+
+_definitions: OrderedDict[object, ReplayDefinition] = OrderedDict()
+
+
+def compile_replay_definition(
+    payload: bytes,
+    old: Plan,
+    control: ControlPlan,
+    language: LanguageEnvironment | None,
+    step_types: Mapping[str, StepType],
+) -> ReplayDefinition:
+    """`old`, `control`: what the execution has run by. Raises NotReplayed."""
+    key = payload, id(old), *map(id, step_types.values())
+    definition = _definitions.pop(key, None)
+    if definition is None:
+        settings = Settings(**language.settings) if language else Settings()
+        rules = {
+            name: getattr(PERMISSIVE_SETTINGS, name)
+            for name in Settings.__dataclass_fields__
+            if name.startswith("allow")
+        }
+        plan = _compile(payload, old, control, language, step_types, settings)
+        settings = replace(settings, **rules, max_http_calls_per_exec=0)
+        definition = ReplayDefinition(plan, settings, frozenset(step_types), (old, *step_types.values()))
+    _definitions[key] = definition
+    if len(_definitions) > editions_max:
+        _definitions.popitem(last=False)
+    return definition
+
+
+def _compile(
+    payload: bytes,
+    old: Plan,
+    control: ControlPlan,
+    language: LanguageEnvironment | None,
+    step_types: Mapping[str, StepType],
+    settings: Settings,
+) -> Plan:
+    node_types = {
+        name: replace(placeholder_step_type(name, effect), parameters=parameters)
+        for name, (effect, parameters) in (language.own if language else {}).items()
+    }
+    used = [(python_name(step.step, old.level), old.definition.type_of(step.step)) for step in old.steps]
+    recorded_types = {name: found for name, found in used if name and found is not None and not found.package}
+    packages: Packages = {package.pin: package for package in (language.packages if language else ())}
+    try:
+        if not packages.keys() >= set(pins_in(old.definition.canonical)):
+            packages = {**placeholder_packages_for(old.definition.canonical, control), **packages}
+        registry = {**LEVEL1, **node_types, **recorded_types, **step_types}
+        return compile_plan(load(payload, registry=registry, for_others=True, packages=packages), settings)
+    except LoadError as error:
+        raise NotReplayed(f"the definition does not load: {error.text}") from None

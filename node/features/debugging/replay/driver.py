@@ -1,0 +1,424 @@
+"""The world of one execution's replay: the turns of its recording come in their order, each at its moment.
+
+A task runs as soon as it is ready, and is reported in the turn that has reported its steps; at once, if there is none
+or that is past. A timer that is set as it was then rings in its turn, any other when it is due.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, deque
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.run import commands as c
+from node.coordinator.run.encoded_values import RECEIVED
+from node.coordinator.run.lifecycle import children
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.effects import Effects, TimerSet
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.executions.recordings import NumberedEvent
+from node.coordinator.state.state import Attempt, AttemptKey, Execution, Scope, Stage, scope_at, scopes_of
+from node.features.debugging.replay import external_events, startup
+from node.features.debugging.replay.context import ReplayContext
+from node.features.debugging.replay.continuation import continue_past_recording
+from node.features.debugging.replay.findings import LATER, Position
+from node.features.debugging.replay.missed_steps import report_different_end, report_missed_steps
+from node.features.debugging.replay.outcomes import run_synchronously
+from node.features.debugging.replay.recording_index import Path, RecordedAttempt, StepInRound, TableResponses
+from node.features.debugging.replay.rule import CallbackCommand, IsolatedTransition
+from node.features.debugging.replay.tasks import ReplayedTask, replay_task
+from node.language import codec
+from node.language.messages import SegmentResult, Task
+
+LocatedAttempt = tuple[Execution, Program, Scope, Attempt]
+
+
+class ReplayEnd(NamedTuple):
+    """How the replay of a child has, the first time."""
+
+    outcome: bytes | None  # None: it has not
+    at: float
+    differs: bool
+    last: tuple[bytes | None, float] = (
+        None,
+        0.0,
+    )  # the outcome and time of its last end, after all its retries
+
+    @property
+    def ended_naturally(self) -> bool:
+        """It has ended, and not because somebody has ended it."""
+        return self.outcome is not None and codec.decode(self.outcome)["status"] in ("completed", "failed")
+
+
+class ReplayDriver:
+    """Clock, world and shared tables of an `InProcess`. `child`: replays one; None if that cannot be done."""
+
+    x: Execution
+
+    def __init__(
+        self, context: ReplayContext, start: int | None, child: Callable[[str, Position], ReplayEnd | None]
+    ) -> None:
+        self.context = context
+        self.has_started = True
+        self.ended_branches: dict[StepInRound, ReplayedTask | None] = {}
+        """Where branches have."""
+        self._start, self._child = start, child
+        self._turns = context.recording.timeline.turns
+        self._next = (start or 0) + 1
+        self._engine = InProcessEngine(
+            context.definition.compiled,
+            self._run_task,
+            self,
+            chance=_no_chance,
+            rule=partial(IsolatedTransition, self),
+            world=self,
+        )
+        self._table_responses: TableResponses = {}
+        self._is_on_time = True  # what is being done was done at this very moment
+        self._last_replayed: ReplayedTask | None = None
+        self.unreported: dict[AttemptKey, ReplayedTask] = {}  # not reported yet
+        self._waiting: dict[int, list[ReplayedTask]] = {}
+        self._due: deque[ReplayedTask] = deque()
+        self.stopped: dict[AttemptKey, None] = {}
+        self._deferred_turns: list[int] = []
+        self.timers: dict[TimerSet, None] = {}
+        self._own_timers: list[tuple[float, int, TimerSet | StepInRound]] = []  # or the end of a child
+        self.children: dict[StepInRound, ReplayEnd | None] = {}
+        self._numbers = count(1 << 40)
+        self.moves: list[NumberedEvent] = []
+        self._rounds: set[Path] = set()
+        self._signals_read: Counter[str] = Counter()
+        self._awaited: dict[StepInRound, str] = {}
+        self._first_end: tuple[bytes | None, float] = None, 0.0
+        self._last_end: tuple[bytes | None, float] = None, 0.0
+        self._replayed_children: dict[str, ReplayEnd | None] = {}
+
+    def run(self) -> ReplayEnd:
+        """Raises NotReplayed."""
+        context, findings = self.context, self.context.session.findings
+        findings_before, start = len(findings), self._start or 0
+        context.now, context.position = self._turns[start].move.at, (start, LATER)
+        self._table_responses = context.recording.table_responses(start)
+        self.has_started = bool(
+            self.apply_command(CallbackCommand(lambda t: startup.start_execution(t, context, self._start)))
+        )
+        for scope in list(scopes_of(self.x)) if self._start is not None else ():
+            for segment, attempt in scope.attempts.items():
+                self._note_wait(context.place_of(segment, scope.path), attempt.name or "")
+        run_synchronously(self._engine.follow())
+        report_missed_steps(context, self.ended_branches, self._rounds, self._signals_read)
+        if not self.ended_branches:
+            report_different_end(context, self.x, is_explained=len(findings) > findings_before)
+        return ReplayEnd(*self._first_end, len(findings) > findings_before, self._last_end)
+
+    # --- what it is handed as
+
+    def wall(self) -> float:
+        """See Clock."""
+        return self.context.now
+
+    monotonic = wall
+
+    async def _run_task(self, task: Task) -> SegmentResult:
+        self._last_replayed = replay_task(self.context, task)
+        return self._last_replayed.result
+
+    def answer(self, about: m.LookupKind, segment: int, path: Path) -> Any:
+        """See Tables."""
+        if not self._table_responses and about not in (
+            m.LookupKind.CHANCE,
+            m.LookupKind.LETTER,
+            m.LookupKind.SLOT,
+            m.LookupKind.CHILD,
+        ):
+            return None
+        place = self.context.place_of(segment, path)
+        if answers := self._table_responses.get((about, place)):
+            return answers.pop()
+        if about == m.LookupKind.SLOT:
+            is_as_recorded = (
+                self._is_on_time
+                and segment in self.context.pairing.same_policies
+                and not self.context.is_over
+            )
+            return (
+                None
+                if is_as_recorded
+                or self.context.recording.last_turns.get((m.SlotAcquired, place), 0) >= self._next
+                else True
+            )
+        if about == m.LookupKind.CHILD:
+            return "not_recorded", "the recording has no child of this step", False
+        return {m.LookupKind.CHANCE: 0.5, m.LookupKind.LETTER: next(self._numbers)}.get(about)
+
+    def note(self, fx: Effects) -> None:
+        """See World."""
+        self.moves += fx.moves
+        if fx.touched:
+            self.x = fx.touched[-1]
+        for timer in fx.timers_cleared:
+            self.timers.pop(timer, None)
+        for timer in fx.timers:
+            segment = timer.key.segment
+            is_own = segment >= 0 and not (self._is_on_time and segment in self.context.pairing.same_policies)
+            self.timers[timer] = None
+            if is_own:
+                self.schedule_at(timer.due, timer)
+        if fx.cancels or fx.ends:
+            self.stopped |= dict.fromkeys([*fx.cancels, *fx.ends])
+        if fx.finished:
+            self._last_end = children.outcome_of(self.x, fx.finished[0].definition), self.context.now
+            if self._first_end[0] is None:
+                self._first_end = self._last_end
+
+    def take(self, task: Task, result: SegmentResult) -> None:
+        """See World."""
+        replayed = self._last_replayed
+        assert replayed is not None
+        self.unreported[replayed.key] = replayed
+        self._rounds.add(task.path)
+        if task.resume is not None and task.resume.startswith(RECEIVED):
+            self._signals_read[self._awaited.pop(self.context.place_of(task.segment, task.path), "")] += 1
+        report = replayed.report
+        if replayed.ends_branch:
+            self.ended_branches[self.context.place_of(task.segment, task.path)] = (
+                replayed if replayed.has_reported else None
+            )
+        elif report is None or (report.turn < self._next and report.interruption != "open"):
+            self._due.append(replayed)
+        elif report.interruption != "open":
+            self._waiting.setdefault(report.turn, []).append(replayed)
+
+    def move_on(self) -> bool:
+        """See World."""
+        context = self.context
+        self._table_responses, self._is_on_time = {}, False
+        if self._due:
+            self._report(self._due.popleft())
+        elif (self._deferred_turns and self._catch_up()) or (self.stopped and self._withdraw()):
+            pass
+        elif self._own_timers and (context.is_over or self._own_timers[0][0] <= self._next_turn_time()):
+            self._fire(heapq.heappop(self._own_timers))
+        elif self._next < len(self._turns):
+            self._next += 1
+            self._take_turn(self._next - 1)
+        else:
+            context.is_over = True
+            return bool(self._own_timers) or (
+                bool(context.record.status) and not self.x.status and continue_past_recording(self)
+            )
+        return True
+
+    def _next_turn_time(self) -> float:
+        return self._turns[min(self._next, len(self._turns) - 1)].move.at
+
+    # --- for the modules beside this one
+
+    def apply_command(self, command: Command) -> object:
+        """Its answer."""
+        return self._engine.apply_commands(command).answers[0]
+
+    def find(self, place: StepInRound, *stages: Stage) -> LocatedAttempt | None:
+        """The attempt of a step, if it has one, and at one of these stages."""
+        step, x, program = self.context.numbers.get(place[0]), self.x, self.context.definition.program
+        if step is None or x.status:
+            return None
+        segment = program.segment_of(step)
+        scope = scope_at(x, program, segment, place[1])
+        attempt = scope.attempts.get(segment) if scope is not None else None
+        if scope is None or attempt is None or (stages and attempt.stage not in stages):
+            return None
+        return x, program, scope, attempt
+
+    def schedule_at(self, due: float, what: TimerSet | StepInRound) -> None:
+        """No turn will: a timer, or the end of a step's child."""
+        heapq.heappush(self._own_timers, (due, next(self._numbers), what))
+
+    def has_own_timer(self, segment: int, path: Path) -> bool:
+        """One that is not set as it was then."""
+        keys = [each.key for *_, each in self._own_timers if isinstance(each, TimerSet)]
+        return any((key.segment, key.path) == (segment, path) for key in keys)
+
+    def end_branch(self, place: StepInRound, text: str = "") -> None:
+        """`text` "": it is told already."""
+        self.ended_branches.setdefault(place, None)
+        if text:
+            self.context.report_difference(
+                "asks_anew", self.context.numbers[place[0]], place[1], self.context.position, text=text
+            )
+
+    def end_child(self, place: StepInRound, recorded: bytes | None) -> bool:
+        """The step gets how its child has ended: as it did, unless the child's replay differs."""
+        found = self.find(place, Stage.CHILD)
+        if found is None:
+            return place in self.children
+        child = self.children[place]
+        outcome = self.context.session.decryptor.value(recorded)
+        if child is not None and (child.differs or outcome is None):
+            outcome = child.outcome
+        if outcome is None:
+            self.end_branch(place)
+            return True
+        ended = m.ChildEnded(self.context.now, None, found[3].segment, place[1], outcome)
+
+        def go_on(t: Transition) -> None:
+            t.touch(found[0], ended)
+            children.resume_with_child_outcome(t, *found, ended.outcome)
+
+        self.apply_command(CallbackCommand(go_on))
+        return True
+
+    # --- what comes next
+
+    def _take_turn(self, number: int) -> None:
+        context, at = self.context, self._turns[number].move.at
+        context.now = max(context.now, at)
+        report = context.recording.reports.get(number)
+        if report is not None:
+            waiting = self._waiting.pop(number, None)
+            if waiting:
+                self._due.extend(waiting[1:])
+                self._report(waiting[0])
+            elif report.interruption in ("stopped", "held"):
+                self._skip_undispatched(report)
+            return
+        context.position, self._is_on_time = (number, LATER), context.now == at
+        self._table_responses = context.recording.table_responses(number)
+        if not external_events.apply_external_event(self, number):
+            self._deferred_turns.append(number)
+
+    def _skip_undispatched(self, report: RecordedAttempt) -> None:
+        """It was not handed out then; here it may have been ready for no time at all."""
+        found = self.find((report.pairing.anchors[report.task.segment], report.task.path), Stage.ACTIVE)
+        key = found and (self.x.id, found[3].segment, found[2].path, found[3].number)
+        if key and key in self.stopped and key not in self.unreported:
+            for visit in report.visits:
+                visit.is_matched = True
+            self.apply_command(c.Withdrawn(*key))
+
+    def _catch_up(self) -> bool:
+        for number in self._deferred_turns:
+            self._table_responses = self.context.recording.table_responses(number)
+            if external_events.apply_external_event(self, number):
+                self._deferred_turns.remove(number)
+                return True
+        self._table_responses = {}
+        return False
+
+    def is_active(self, key: AttemptKey) -> bool:
+        """Whether a report of this attempt would count."""
+        found = self.find(self.context.place_of(key[1], key[2]), Stage.ACTIVE)
+        return found is not None and found[3].number == key[3]
+
+    def _withdraw(self) -> bool:
+        """An attempt that is to be stopped, and of which no turn will tell."""
+        for key in list(self.stopped):
+            if not self.is_active(key):
+                del self.stopped[key]
+            elif not self._is_reported_later(key):
+                del self.stopped[key]
+                self.apply_command(c.Withdrawn(*key))
+                return True
+        return False
+
+    def _is_reported_later(self, key: AttemptKey) -> bool:
+        if key in self.unreported:
+            report = self.unreported[key].report
+            return report is not None and (report.interruption != "open" or report.turn >= self._next)
+        visit = self.context.recording.peek(self.context.place_of(key[1], key[2]))
+        return visit is not None and bool(visit.report.interruption) and visit.report.turn >= self._next
+
+    def _report(self, replayed: ReplayedTask) -> None:
+        context, report, key = self.context, replayed.report, replayed.key
+        self.unreported.pop(key, None)
+        if not self.is_active(key):
+            return
+        context.position = replayed.position
+        move: Any = report.move if report is not None else None
+        if report is not None and report.interruption != "open":
+            self._is_on_time = context.now == report.at and not replayed.waits_differently
+            self._table_responses = context.recording.table_responses(report.turn)
+        if (
+            report is not None
+            and replayed.is_interrupted
+            and report.interruption == "stopped"
+            and key not in self.stopped
+        ):
+            self.run_again(replayed)
+        elif replayed.is_interrupted and isinstance(move, c.ParkAttempts):
+            self.apply_command(c.ParkAttempts(move.breaker, [key]))
+        elif replayed.is_interrupted and isinstance(move, c.Lost | c.AttemptWithheld | c.Withdrawn):
+            self.apply_command(replace(move, segment=key[1], attempt=key[3]))
+        else:
+            node, held_us = getattr(move, "node", None), getattr(move, "held_us", 0)
+            heartbeat = context.session.decryptor.value(getattr(move, "heartbeat", None))
+            self.apply_command(c.Completed(*key, replayed.result, heartbeat, node, held_us))
+            if replayed.result.wait is not None:
+                self._note_wait(context.place_of(key[1], key[2]), replayed.result.wait.name or "")
+
+    def run_again(self, replayed: ReplayedTask) -> None:
+        """It has not run then, or not to its end, and would."""
+        self._last_replayed = replay_task(self.context, replayed.task)
+        self.take(replayed.task, self._last_replayed.result)
+
+    def _note_wait(self, place: StepInRound, name: str) -> None:
+        self._awaited[place] = name
+        found = self.find(place, Stage.CHILD)
+        if found is None:
+            return
+        child = self.children[place] = self._replay_child(found[3].name or "")
+        is_unrecorded = self.context.recording.last_turns.get((m.ChildEnded, place), 0) < self._next
+        if child is not None and child.differs and child.outcome is None:
+            self.end_branch(place)
+        elif child is not None and child.differs and is_unrecorded and child.ended_naturally:
+            self.schedule_at(child.at, place)
+
+    def _replay_child(self, id: str) -> ReplayEnd | None:
+        """Replay a child once, including its retries. A step that continues the child gets its last outcome."""
+        if id not in self._replayed_children:
+            child = self._replayed_children[id] = self._child(
+                id, self.context.global_position(self.context.position)
+            )
+            return child
+        child = self._replayed_children[id]
+        return child and ReplayEnd(*child.last, child.differs)
+
+    def _fire(self, own: tuple[float, int, TimerSet | StepInRound]) -> None:
+        due, _, timer = own
+        context, x = self.context, self.x
+        if x.status or (isinstance(timer, TimerSet) and timer not in self.timers):
+            return
+        if isinstance(timer, TimerSet):
+            place = context.place_of(timer.key.segment, timer.key.path)
+            found = self.find(place)
+            if found is None or found[3].number != timer.key.attempt or place in self.ended_branches:
+                return
+            is_open = found[3].stage in (Stage.SIGNAL, Stage.CHILD, Stage.DEAD, Stage.LOOP)
+            if (
+                is_open
+                and due > self._next_turn_time()
+                and (c.TimerFired, place) not in context.recording.last_turns
+            ):
+                return  # what would have come by then, nobody knows
+        if 0 < x.deadline <= due and not self.ended_branches:
+            context.now = max(context.now, x.deadline)
+            self.apply_command(c.TimerFired(x.id, -1, (), 0))
+            return
+        context.now = max(context.now, due)
+        if isinstance(timer, TimerSet):
+            del self.timers[timer]
+            self.apply_command(c.TimerFired(x.id, timer.key.segment, timer.key.path, timer.key.attempt))
+        else:
+            self.end_child(timer, None)
+
+
+def _no_chance() -> float:
+    return 0.0

@@ -1,0 +1,282 @@
+"""What has come to an execution from outside, done again to its replay: signals, operators, slots, ends."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from node.coordinator.replay.timeline import TimelineTurn
+from node.coordinator.run import commands as c
+from node.coordinator.run.commands.approvals import PostApprovalMessage
+from node.coordinator.run.commands.breakpoints import Continue
+from node.coordinator.run.interventions import breakpoints, operator_actions
+from node.coordinator.run.lifecycle import limits
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.retries.revival import revive
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import Command
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.executions.journal import EntryKind, operation_of
+from node.coordinator.state.state import (
+    Execution,
+    Gate,
+    Stage,
+    decode_execution,
+    encode_execution,
+    times_migrated,
+)
+from node.features.debugging.replay import startup
+from node.features.debugging.replay.recording_index import StepInRound
+from node.features.debugging.replay.rule import CallbackCommand
+from node.features.debugging.replay.tasks import signal_name
+
+if TYPE_CHECKING:
+    from node.features.debugging.replay.driver import ReplayDriver
+
+
+def apply_external_event(driver: ReplayDriver, number: int) -> bool:
+    """A turn that is no report. False: the replay is not there yet; it is asked again after each thing that it does."""
+    turn = driver.context.recording.timeline.turns[number]
+    move = turn.move
+    what: Any = move.command if isinstance(move, m.CommandApplied) else move
+    if isinstance(what, m.RecordSnapshot):
+        return _image(driver, number, turn)
+    if isinstance(what, m.RulesChanged):
+        driver.apply_command(CallbackCommand(lambda t: startup.apply_rules(t, what.rules)))
+    if driver.x.status:
+        return isinstance(what, m.PriorRecord | m.RulesChanged) or not _may_be_retried(driver.x)
+    anchors = driver.context.recording.pairing_of(turn).anchors
+    if isinstance(what, c.Cancel | c.Terminate | c.Pause | c.Resume):
+        driver.apply_command(what)
+    elif isinstance(what, c.TimerFired):
+        _timer(driver, what, anchors)
+    elif isinstance(what, c.Signal):
+        return _signal(driver, number, what)
+    elif isinstance(what, PostApprovalMessage):
+        return _approval_message(driver, what, (anchors[what.place[0]], what.place[1]))
+    elif number in driver.context.recording.resume_turns:
+        _extend_deadline(driver, driver.context.recording.timeline.after(number))
+    elif isinstance(what, c.SkipStep):
+        return _skip(driver, what, (driver.context.recording.pairing_of(turn).names[what.step], what.path))
+    elif isinstance(
+        what, c.RedriveDeadLettersCommand | c.PurgeDeadLettersCommand | c.ResolveDeadLetterCommand
+    ):
+        return _dead_letter(driver, what)
+    elif isinstance(what, m.WritesGranted):
+        return False not in [
+            release_waiting_step(driver, (anchors[at], path), Stage.QUEUED) for at, path in what.steps
+        ]
+    elif isinstance(what, m.SlotAcquired | m.BreakerReleased):
+        stage = Stage.SLOT if isinstance(what, m.SlotAcquired) else Stage.BREAKER
+        return release_waiting_step(driver, (anchors[what.segment], what.path), stage)
+    elif isinstance(what, m.LimitRejected):
+        found = driver.find((anchors[what.segment], what.path), Stage.SLOT, Stage.RATE)
+        if found is not None:
+            driver.apply_command(CallbackCommand(lambda t: limits.reject_at_limit(t, *found, what.why)))
+        return found is not None
+    elif isinstance(what, Continue | m.BreakpointEnded):
+        _resume_from_breakpoint(driver, what, anchors)
+    elif isinstance(what, m.ChildEnded):
+        return driver.end_child((anchors[what.segment], what.path), what.outcome)
+    return True
+
+
+def _may_be_retried(x: Execution) -> bool:
+    return x.status == "failed" or (x.status == "cancelled" and x.parent is not None)
+
+
+def release_waiting_step(driver: ReplayDriver, place: StepInRound, stage: Stage) -> bool:
+    """A step that waits for a slot, a grant, or a breaker."""
+    found = driver.find(place, stage)
+    if found is None:
+        return False
+    x, _, scope, attempt = found
+    if stage == Stage.QUEUED:
+        driver.apply_command(c.GrantWrites([(x.id, attempt.segment, scope.path, attempt.number)]))
+    else:
+        go = limits.give_slot if stage == Stage.SLOT else operator_actions.release_blocked_attempt
+        driver.apply_command(CallbackCommand(lambda t: go(t, *found)))
+    return True
+
+
+def _timer(driver: ReplayDriver, fired: c.TimerFired, anchors: list[str]) -> None:
+    """The rule itself passes over one that is not due."""
+    if fired.segment < 0:
+        driver.apply_command(fired)
+    elif (found := driver.find((anchors[fired.segment], fired.path))) is not None:
+        attempt = found[3]
+        if not (attempt.wall and driver.has_own_timer(attempt.segment, fired.path)):
+            driver.apply_command(replace(fired, segment=attempt.segment, attempt=attempt.number))
+
+
+def _extend_deadline(driver: ReplayDriver, original: Execution) -> None:
+    """The time limit has stood still while a step was held at a breakpoint."""
+    if 0 < driver.x.deadline < original.deadline:
+        driver.apply_command(CallbackCommand(lambda t: startup.restore_deadline(t, driver.x, original)))
+
+
+def _resume_from_breakpoint(
+    driver: ReplayDriver, what: Continue | m.BreakpointEnded, anchors: list[str]
+) -> None:
+    """A replay has no holds but those that it has begun with, behind a migration."""
+    if isinstance(what, Continue):
+        driver.apply_command(replace(what, input=driver.context.session.decryptor.value(what.input)))
+    elif (found := driver.find((anchors[what.segment], what.path), Stage.BREAKPOINT)) is not None:
+        driver.apply_command(
+            CallbackCommand(
+                lambda t: breakpoints.release_from_breakpoint(t, *found, replace(what, taken=None))
+            )
+        )
+
+
+def _signal(driver: ReplayDriver, number: int, signal: c.Signal) -> bool:
+    context, to = driver.context, None
+    pairing = context.recording.pairing_of(context.recording.timeline.turns[number])
+    if signal.to is not None:
+        place = pairing.anchors[signal.to[0]], signal.to[1]
+        found, next_visit = driver.find(place), context.recording.peek(place)
+        if found is not None and found[3].stage == Stage.SIGNAL:
+            to = found[3].segment, place[1], found[3].number
+        elif next_visit is not None and (next_visit.report.turn < number or place in driver.ended_branches):
+            return False  # it is for that round alone
+    payload, name = context.session.decryptor.value(signal.payload), signal_name(pairing, signal.name)
+    again = replace(
+        signal, name=name, payload=payload, to=to, segments=None, migrations=times_migrated(driver.x)
+    )
+    driver.apply_command(again)
+    return True
+
+
+def _approval_message(driver: ReplayDriver, message: PostApprovalMessage, place: StepInRound) -> bool:
+    found = driver.find(place, Stage.SIGNAL)
+    if found is not None:
+        text = driver.context.session.decryptor.value(message.text)
+        driver.apply_command(replace(message, place=(found[3].segment, place[1], found[3].number), text=text))
+    return found is not None
+
+
+def _skip(driver: ReplayDriver, skip: c.SkipStep, place: StepInRound) -> bool:
+    context = driver.context
+    if driver.find(place) is None:
+        return place[0] not in context.numbers
+    value, migrations = context.session.decryptor.value(skip.value), times_migrated(driver.x)
+    _apply_operator_command(
+        driver, place, replace(skip, step=context.numbers[place[0]], value=value, migrations=migrations)
+    )
+    return True
+
+
+def _dead_letter(
+    driver: ReplayDriver,
+    decided: c.RedriveDeadLettersCommand | c.PurgeDeadLettersCommand | c.ResolveDeadLetterCommand,
+) -> bool:
+    decrypt = driver.context.session.decryptor.value
+    was = decided.number if isinstance(decided, c.ResolveDeadLetterCommand) else decided.numbers[0]
+    place = driver.context.recording.dead_letters.get(was)
+    found = driver.find(place, Stage.DEAD) if place is not None else None
+    if place is None or found is None:
+        return place is None
+    number = found[3].dead
+    if isinstance(decided, c.ResolveDeadLetterCommand):
+        _apply_operator_command(driver, place, c.ResolveDeadLetterCommand(number, decrypt(decided.value)))
+    elif isinstance(decided, c.RedriveDeadLettersCommand):
+        _apply_operator_command(driver, place, c.RedriveDeadLettersCommand([number], decrypt(decided.edited)))
+    else:
+        _apply_operator_command(driver, place, c.PurgeDeadLettersCommand([number]))
+    return True
+
+
+def _apply_operator_command(driver: ReplayDriver, place: StepInRound, command: Command) -> None:
+    answer = driver.apply_command(command)
+    if isinstance(answer, CommandRefused):
+        driver.end_branch(place, f"what an operator has done could not be done: {answer.message}")
+    else:
+        driver.ended_branches.pop(place, None)
+
+
+def _image(driver: ReplayDriver, number: int, turn: TimelineTurn) -> bool:
+    """What was done without a move is told by the entries that it has made."""
+    context, timeline = driver.context, driver.context.recording.timeline
+    entries = timeline.record.journal[timeline.turns[number - 1].entries : turn.entries]
+    done = {
+        about["event"]: about
+        for about in map(operation_of, [e for e in entries if e.kind == EntryKind.OPERATION])
+    }
+    original, x = timeline.after(number), driver.x
+    if "execution_retried" in done:
+        parent = done["execution_retried"].get("parent")
+        if parent is not None and _may_be_retried(x):
+            driver.ended_branches.clear()
+            driver.apply_command(CallbackCommand(lambda t: _continue_as_child(t, x, parent)))
+        elif x.status == "failed":
+            _retry(driver, original, done, context.recording.pairing_of(turn).names, turn)
+        _admit_retried(driver, original)
+        return bool(x.status)
+    if x.status:
+        return True
+    _admit_retried(driver, original)
+    if not driver.has_started and startup.is_admitted(original):
+        driver.has_started = True
+        driver.apply_command(CallbackCommand(lambda t: startup.admit_execution(t, context, x, original)))
+    elif (status := original.ending or original.status) and not x.ending and status != "completed":
+        driver.apply_command(
+            CallbackCommand(
+                lambda t: _end(
+                    t, driver, original, status, [e for e in entries if e.kind == EntryKind.CANCELLING]
+                )
+            )
+        )
+    elif original.status == "terminated":
+        driver.apply_command(CallbackCommand(lambda t: _end(t, driver, original, "terminated", [])))
+    return True
+
+
+def _retry(
+    driver: ReplayDriver, original: Execution, done: dict[str, Any], names: list[str], turn: TimelineTurn
+) -> None:
+    context, retry, step, value = driver.context, done["execution_retried"], -1, b""
+    if "step_skipped" in done:
+        was = turn.base.definition.plan.step_ids.index(done["step_skipped"]["step"])
+        step, value = (
+            context.numbers.get(names[was], -1),
+            context.session.decryptor.value(original.outputs[was]),
+        )
+    by, reason, claimed_by = (retry.get(name, "") for name in ("by", "reason", "claimed_by"))
+    key = f"retry {retry.get('generation')}"
+    driver.ended_branches.clear()
+    driver.apply_command(
+        c.Revive(driver.x.id, encode_execution(driver.x), by, reason, key, step, value, claimed_by)
+    )
+
+
+def _continue_as_child(t: Transition, ended: Execution, parent_id: str) -> None:
+    x, definition = decode_execution(encode_execution(ended)), t.state.definitions[ended.plan]
+    revive(t, x, definition, {"parent": parent_id})
+    t.begin_again(x, definition.program)
+
+
+def _admit_retried(driver: ReplayDriver, original: Execution) -> None:
+    """Give a retried execution that waits for its limits the time limit that it had, and admit it if `then` was."""
+    x = driver.x
+
+    def admit(t: Transition) -> None:
+        startup.restore_deadline(t, x, original)
+        if original.attempts or original.status == "completed":
+            t.leave_gate(x)
+            t.reopen(x, driver.context.definition.program, x)
+
+    if x.gate != Gate.OPEN:
+        driver.apply_command(CallbackCommand(admit))
+
+
+def _end(t: Transition, driver: ReplayDriver, original: Execution, status: str, entries: list[Any]) -> None:
+    """By its parent, by who has taken its slot, by an erasure."""
+    x, program = driver.x, driver.context.definition.program
+    error = driver.context.session.decryptor.error(original.error)
+    t.touch(x)
+    x.journal += entries
+    if status == "terminated" and error is not None:
+        t.terminate(x, program, error)
+    else:
+        t.end(x, program, status, error)

@@ -1,0 +1,69 @@
+"""The run rule for one execution alone: what it asks of the tables that executions share, a replay answers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from node.coordinator.run.recordings.recorded_events import LookupKind
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import InternalCommand
+from node.coordinator.state.effects import CommandResponse, Effects
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.state import Attempt, Execution, Gate, Scope, State
+
+_FORCE_LOOKUPS: Final[dict[tuple[int, int, tuple[int, ...]], list[Any]]] = {(0, 0, ()): []}
+"""While `Transition.answers` has anything, the rule asks also where all is as usual."""
+
+
+class SharedTables(Protocol):
+    """In the place of the shared ones."""
+
+    def answer(self, about: LookupKind, segment: int, path: tuple[int, ...]) -> Any:
+        """See `About`."""
+
+
+class IsolatedTransition(Transition):
+    """One batch of a replay."""
+
+    __slots__ = ("_tables",)
+
+    def __init__(self, tables: SharedTables, state: State, fx: Effects, now: float, chance: float) -> None:
+        super().__init__(state, fx, now, chance)
+        self._tables = tables
+        self.answers = _FORCE_LOOKUPS
+
+    def read_external(  # type: ignore[override]
+        self,
+        about: LookupKind,
+        ask: Callable[..., Any],
+        x: Execution,
+        scope: Scope,
+        attempt: Attempt,
+        *more: Any,
+    ) -> Any:
+        return self.record_lookup(about, None, x, scope, attempt)
+
+    def record_lookup(
+        self, about: LookupKind, answer: Any, x: Execution, scope: Scope, attempt: Attempt
+    ) -> Any:
+        return super().record_lookup(
+            about, self._tables.answer(about, attempt.segment, scope.path), x, scope, attempt
+        )
+
+    def queue_again(self, x: Execution, program: Program) -> None:
+        """Let a retried execution wait until the recording shows that it was admitted."""
+        x.gate = Gate.SLOT
+        x.parked += 1
+
+    def settle_slots(self) -> None:
+        """Who gets a slot, and who is turned away, the recording says."""
+
+
+class CallbackCommand(InternalCommand, frozen=True, tag=0):
+    """What a cluster does to an execution without a command of its own. It is in no log and in no recording."""
+
+    what: Callable[[Transition], object]
+
+    def apply(self, t: Transition) -> CommandResponse:
+        return self.what(t)

@@ -1,0 +1,137 @@
+"""How a process takes the network from itself, for good.
+
+A network namespace leaves it nothing to reach. A filter of system calls holds what a namespace does not: Unix sockets
+that have a path, and other programs. The audit hook comes before both, and can say what was tried; where the kernel
+refuses the others it is alone, and native code gets past it. They are made for wrong declarations, not for hostile
+code: files can be read and written.
+"""
+
+from __future__ import annotations
+
+import _posixsubprocess
+import contextlib
+import ctypes
+import ipaddress
+import os
+import signal
+import socket
+import sys
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Final, NoReturn
+
+from node.worker.sandbox.system_calls import MACHINES, filter_without_network
+
+NATIVE_CONNECTION: Final = "opens a connection in native code"
+
+_CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
+_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER = 22, 2
+_INSTRUCTION_BYTES: Final = 8
+_name_chars_max: Final = 200
+
+
+def leave_network() -> bool:
+    """Whether the kernel has given this process a network of its own, in which not even the loopback is up. The process
+    has one thread yet."""
+    libc, uid, gid = ctypes.CDLL(None), os.geteuid(), os.getegid()
+    if libc.unshare(_CLONE_NEWNET) == 0:
+        return True
+    if libc.unshare(_CLONE_NEWUSER | _CLONE_NEWNET) != 0:
+        return False
+    maps = {"setgroups": "deny", "uid_map": f"{uid} {uid} 1", "gid_map": f"{gid} {gid} 1"}
+    with contextlib.suppress(
+        OSError
+    ):  # AppArmor may refuse: the user is then called `nobody`, and is the same
+        for name, text in maps.items():
+            with open(f"/proc/self/{name}", "wb", buffering=0) as file:
+                file.write(text.encode())
+    return True
+
+
+class _Program(ctypes.Structure):
+    _fields_ = (("length", ctypes.c_ushort), ("filter", ctypes.c_char_p))
+
+
+def filter_system_calls(on_connection: Callable[[str], object]) -> None:
+    """Of this thread and those that it starts, if the kernel can. The process has given up new privileges."""
+    machine = os.uname().machine
+    if machine not in MACHINES:
+        return
+    signal.signal(signal.SIGSYS, lambda *_: on_connection(NATIVE_CONNECTION))
+    code = filter_without_network(machine)
+    program = _Program(len(code) // _INSTRUCTION_BYTES, code)
+    ctypes.CDLL(None).prctl(
+        _PR_SET_SECCOMP, ctypes.c_ulong(_SECCOMP_MODE_FILTER), ctypes.byref(program), 0, 0
+    )
+
+
+def deny_effects(deny: Callable[[str], NoReturn]) -> None:
+    """From here on `deny` is called in the place of each, with what it is: `connects to 127.0.0.1:9`."""
+
+    def hook(event: str, arguments: tuple[Any, ...]) -> None:
+        if event in _EFFECTS and (text := _EFFECTS[event](*arguments)):
+            deny(text)
+
+    def denied(method: Callable[..., Any], verb: str) -> Callable[..., Any]:
+        @wraps(method)
+        def instead(self: socket.socket, *arguments: Any) -> Any:
+            deny(f"{verb} {_address(arguments[-1] if arguments else '')}")
+
+        return instead
+
+    # These look a name up before they tell the hook.
+    for name, verb in (("connect", _CONNECTS), ("connect_ex", _CONNECTS), ("sendto", _SENDS)):
+        setattr(socket.socket, name, denied(getattr(socket.socket, name), verb))
+    # `multiprocessing` starts its processes by this one, which tells no hook.
+    _posixsubprocess.fork_exec = lambda *_: deny(_STARTS)
+    sys.addaudithook(hook)
+
+
+_CONNECTS: Final = "connects to"
+_SENDS: Final = "sends a datagram to"
+_STARTS: Final = "starts a process"
+
+
+def _text(name: Any) -> str:
+    text = os.fsdecode(name) if isinstance(name, bytes | os.PathLike) else str(name)
+    return text.replace("\0", "@").encode(errors="replace").decode()[:_name_chars_max]
+
+
+def _address(address: Any) -> str:
+    if not isinstance(address, tuple) or len(address) < 2:
+        return f"the Unix socket {_text(address)}"
+    host = _text(address[0])
+    return f"[{host}]:{_text(address[1])}" if ":" in host else f"{host}:{_text(address[1])}"
+
+
+def _describe_lookup(host: Any, port: Any = None, *_: Any) -> str:
+    """Clients ask so also about an address, right before they connect to it."""
+    if not port:
+        return f"looks up {_text(host)}"
+    try:
+        ipaddress.ip_address(_text(host))
+    except ValueError:
+        return f"looks up {_address((host, port))}"
+    return f"{_CONNECTS} {_address((host, port))}"
+
+
+def _describe_start(program: Any, *_: Any) -> str:
+    """Without its arguments, which may be secrets."""
+    return f"starts the program {_text(program)}"
+
+
+_EFFECTS: Final[dict[str, Callable[..., str]]] = {
+    "socket.connect": lambda _, address: f"{_CONNECTS} {_address(address)}",
+    "socket.sendto": lambda _, address: f"{_SENDS} {_address(address)}",
+    "socket.sendmsg": lambda _, address: "" if address is None else f"{_SENDS} {_address(address)}",
+    "socket.getaddrinfo": _describe_lookup,
+    "socket.gethostbyname": _describe_lookup,
+    "socket.gethostbyaddr": _describe_lookup,
+    "socket.getnameinfo": lambda address: _describe_lookup(address[0]),
+    "subprocess.Popen": _describe_start,
+    "os.exec": _describe_start,
+    "os.posix_spawn": _describe_start,
+    "os.system": lambda _: "starts a shell",
+    "os.fork": lambda: _STARTS,
+    "os.forkpty": lambda: _STARTS,
+}

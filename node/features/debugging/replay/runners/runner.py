@@ -1,0 +1,265 @@
+"""One process that replays, as its starter sees it. Whatever the user's code does there costs one execution."""
+
+from __future__ import annotations
+
+import asyncio
+import codecs
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from typing import Final, Self, TypeVar
+
+import msgspec
+
+from node.descriptors import open_memory
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.runners import limits
+from node.features.debugging.replay.runners.messages import (
+    STATUS_BYTES,
+    DefinitionCheckRequest,
+    DefinitionCheckResult,
+    FunctionCallRequest,
+    FunctionCallResult,
+    Isolation,
+    ReplayJob,
+    ReplayJobResult,
+    ReplayRunnerReady,
+    ReplayRunnerSetup,
+    ReplayRunnerStatus,
+)
+from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict
+from node.framing import HEAD_BYTES, encode_frame
+from node.worker.settings import helper_process_environment
+
+T = TypeVar("T")
+
+_PIECE_BYTES: Final = 65_536
+_OUTPUT_TAIL_CHARS: Final = 300
+_EXIT_GRACE_S: Final = 1.0  # for one that is told to end; then it is killed
+
+
+class RunnerFailed(Exception):
+    """The process does not start, or cannot use the modules; the text says why."""
+
+
+class _ProcessLost(Exception):
+    """The process is gone. The text goes on after `it`."""
+
+
+class ReplayRunner:
+    """Made by `start`; one question at a time. It is killed when the thread that has started it ends."""
+
+    isolation: Isolation
+
+    def __init__(self, descriptors: Sequence[int], on_output: Callable[[str], object] | None) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._on_output = on_output
+        self._decode = codecs.getincrementaldecoder("utf-8")("replace").decode
+        self._output_tail = ""
+        self._change: ReplayChange | None = None
+        self.is_alive = True
+        with contextlib.ExitStack() as ours, contextlib.ExitStack() as theirs:
+            self._status_descriptor = open_memory("thaiyyal-replay")
+            ours.callback(os.close, self._status_descriptor)
+            self._socket, child_socket = socket.socketpair()
+            ours.enter_context(self._socket)
+            theirs.enter_context(child_socket)
+            self._output, output = os.pipe()
+            ours.callback(os.close, self._output)
+            theirs.callback(os.close, output)
+            arguments = map(str, (os.getpid(), child_socket.fileno(), self._status_descriptor))
+            self._process = subprocess.Popen(  # noqa: S603 - our own module
+                # -P: a `workflow.py` in the user's folder must not stand for ours
+                [sys.executable, "-P", "-u", "-m", f"{__package__}.serving", *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                pass_fds=(child_socket.fileno(), self._status_descriptor, *descriptors),
+                env=helper_process_environment(),
+                start_new_session=True,  # Ctrl-C is the starter's
+            )
+            self._owned = ours.pop_all()
+        self._socket.setblocking(False)
+        os.set_blocking(self._output, False)
+        self._loop.add_reader(self._output, self._read_output)
+
+    @classmethod
+    async def start(
+        cls,
+        setup: ReplayRunnerSetup,
+        *,
+        descriptors: Sequence[int] = (),
+        on_output: Callable[[str], object] | None = None,
+    ) -> Self:
+        """Once it has imported the modules. It has `descriptors` under the same numbers; `on_output` gets what it
+        prints. Raises RunnerFailed."""
+        try:
+            runner = cls(descriptors, on_output)
+        except OSError as error:
+            raise RunnerFailed(f"no process can be started to replay in: {error}") from None
+        try:
+            ready = await runner._request(setup, ReplayRunnerReady, limits.start_s_max)
+        except _ProcessLost as lost:
+            doing = f"imports {', '.join(setup.modules)}" if setup.modules else "starts"
+            last_line = runner._output_tail.strip().splitlines()[-1:]
+            raise RunnerFailed(
+                ": ".join([f"the process that replays {lost} as it {doing}", *last_line])
+            ) from None
+        if ready.problem:
+            await runner.close()
+            raise RunnerFailed(ready.problem)
+        runner.isolation = ready.isolation
+        return runner
+
+    @property
+    def pid(self) -> int:
+        """Of the process."""
+        return self._process.pid
+
+    async def check(self, workflow: bytes) -> DefinitionCheckResult:
+        """Whether a definition loads with the user's step types. Raises RunnerFailed."""
+        try:
+            return await self._request(
+                DefinitionCheckRequest(workflow), DefinitionCheckResult, limits.start_s_max
+            )
+        except _ProcessLost as lost:
+            raise RunnerFailed(f"the process that replays {lost} as it checks the workflow") from None
+
+    async def replay(
+        self,
+        bundle: bytes,
+        change: ReplayChange,
+        *,
+        only_for: str = "",
+        with_sources: bool = False,
+        timeout_s: float | None = limits.replay_s_max,
+    ) -> ReplayJobResult:
+        """Of a packed bundle. Afterwards the process may be gone (`is_alive`), and is when this is cancelled.
+        `only_for`: the one workflow that `change.workflow` stands for, be it a child."""
+        new_change = None if change is self._change else change
+        self._change = change
+        job = ReplayJob(bundle=bundle, change=new_change, only_for=only_for, with_sources=with_sources)
+        try:
+            done = await self._request(job, ReplayJobResult, timeout_s)
+        except _ProcessLost as lost:
+            return ReplayJobResult(verdict=_verdict_of(self._last_status, str(lost)), is_last=True)
+        if done.is_last:
+            self.kill()
+        return done
+
+    async def call(self, function: str, argument: bytes, *, timeout_s: float | None = None) -> bytes:
+        """See `Call`. Raises RunnerFailed when the process is lost, which it is if the function raises."""
+        try:
+            return (
+                await self._request(FunctionCallRequest(function, argument), FunctionCallResult, timeout_s)
+            ).result
+        except _ProcessLost as lost:
+            raise RunnerFailed(f"the process that replays {lost}") from None
+
+    async def close(self) -> None:
+        """Ends it, in order if it is idle."""
+        try:
+            if self.is_alive:
+                with contextlib.suppress(OSError):  # TimeoutError is one
+                    self._socket.shutdown(socket.SHUT_WR)
+                    async with asyncio.timeout(_EXIT_GRACE_S):
+                        await self._loop.sock_recv(self._socket, 1)
+        finally:
+            self.kill()
+
+    def kill(self) -> None:
+        """Ends it at once, with whatever it has started."""
+        if not self.is_alive:
+            return
+        self.is_alive = False
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self._process.wait()
+        self._read_output()
+        self._loop.remove_reader(self._output)
+        self._loop.remove_reader(self._socket)
+        self._loop.remove_writer(self._socket)
+        self._last_status = _decode_status(os.pread(self._status_descriptor, STATUS_BYTES, 0))
+        self._owned.close()
+
+    async def _request(self, request: msgspec.Struct, kind: type[T], timeout_s: float | None) -> T:
+        if not self.is_alive:
+            raise _ProcessLost(self._describe_exit())
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._loop.sock_sendall(self._socket, encode_frame(request))
+                size = int.from_bytes(await self._receive(HEAD_BYTES), "big")
+                if size > limits.answer_bytes_max:
+                    raise _ProcessLost(f"has more than {limits.answer_bytes_max >> 20} MiB to tell")
+                response = msgspec.msgpack.decode(await self._receive(size), type=kind)
+        except BaseException as error:
+            self.kill()
+            if isinstance(error, TimeoutError):
+                raise _ProcessLost(f"has not ended after {timeout_s:g} s") from None
+            if isinstance(error, EOFError | OSError | msgspec.DecodeError):
+                raise _ProcessLost(self._describe_exit()) from None
+            raise
+        self._read_output()  # what it has printed comes before its answer
+        return response
+
+    async def _receive(self, size: int) -> bytearray:
+        data = bytearray()
+        while len(data) < size:
+            piece = await self._loop.sock_recv(self._socket, min(size - len(data), _PIECE_BYTES))
+            if not piece:
+                raise EOFError
+            data += piece
+        return data
+
+    def _read_output(self) -> None:
+        try:
+            data = os.read(self._output, _PIECE_BYTES)
+        except BlockingIOError:
+            return
+        if not data:
+            self._loop.remove_reader(self._output)
+        elif text := self._decode(data):
+            self._output_tail = (self._output_tail + text)[-_OUTPUT_TAIL_CHARS:]
+            if self._on_output is not None:
+                self._on_output(text)
+
+    def _describe_exit(self) -> str:
+        status = self._process.returncode
+        if status >= 0:
+            return f"exits with status {status}"
+        if -status == signal.SIGKILL:
+            return "is killed, as for want of memory"
+        return f"crashes ({signal.strsignal(-status)})"
+
+
+def _decode_status(page: bytes) -> ReplayRunnerStatus:
+    try:
+        return msgspec.msgpack.decode(page[2 : 2 + int.from_bytes(page[:2], "big")], type=ReplayRunnerStatus)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return ReplayRunnerStatus()
+
+
+def _verdict_of(status: ReplayRunnerStatus, ending: str) -> ReplayVerdict:
+    """Of an execution whose process is gone. A function that goes on trying an effect is named for that."""
+    known = ReplayVerdict(
+        execution=status.root,
+        workflow_id=status.workflow_id,
+        version=status.version,
+        outcome="not_replayed",
+        why=f"step {status.step} {ending}" if status.step else f"its replay {ending}",
+    )
+    if not status.tried:
+        return known
+    effect = ReplayDifference(
+        kind="effect_in_pure_step",
+        execution=status.execution,
+        workflow_id=status.workflow_id if status.execution == status.root else "",
+        step=status.step,
+        path=status.path,
+        text=status.tried,
+    )
+    return msgspec.structs.replace(known, outcome="effect_in_pure_step", differences=(effect,))

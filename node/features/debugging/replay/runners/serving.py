@@ -1,0 +1,226 @@
+"""The process that replays: `python -m … PARENT LINE NOTE`, the last two being descriptors.
+
+Its standard output is the user's to print to. Nothing of the user's is imported before the network is gone.
+"""
+
+from __future__ import annotations
+
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
+import logging
+import os
+import sys
+import traceback
+from collections.abc import Mapping
+from importlib import import_module
+from typing import BinaryIO, Final, NoReturn
+
+import msgspec
+from msgspec.structs import replace
+
+from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
+from node.coordinator.payload_validation import check_payload
+from node.coordinator.state.state import decode_execution
+from node.errors import NotRecorded, ThaiyyalError
+from node.features.debugging.bundles.format.file import unpack_bundle
+from node.features.debugging.bundles.format.reader import BundleRecordingReader
+from node.features.debugging.replay.change import ReplayChange
+from node.features.debugging.replay.replay import replay
+from node.features.debugging.replay.runners import isolation, limits
+from node.features.debugging.replay.runners.call_tracker import EFFECT, CallTracker
+from node.features.debugging.replay.runners.messages import (
+    DefinitionCheckRequest,
+    DefinitionCheckResult,
+    FunctionCallRequest,
+    FunctionCallResult,
+    ReplayJob,
+    ReplayJobResult,
+    ReplayRunnerReady,
+    ReplayRunnerSetup,
+)
+from node.features.debugging.replay.verdicts import ReplayDifference, ReplayVerdict, VerdictOutcome
+from node.framing import HEAD_BYTES, encode_frame
+from node.language.loading.loader import read_workflow_id
+from node.language.policies.node_labels import placeholder_step_types
+from node.language.steps.base import StepType
+from node.language.steps.registry import LEVEL1
+from node.language.versions.fingerprint import parse_definition_json
+from node.worker.python_steps.user_steps import StepTypesInvalid, load_step_types
+from thaiyyal.host.limits import confine
+
+_YOUNG_OBJECTS: Final = 20_000  # between two looks for cycles: most of a replay is gone before
+
+
+class ReplayRequestHandler:
+    """Answers the questions of one process."""
+
+    def __init__(self, step_types: Mapping[str, StepType], calls: CallTracker) -> None:
+        self._step_types = calls.wrap_step_types(step_types)
+        self._calls = calls
+        self._change = ReplayChange()
+
+    def handle(
+        self, request: DefinitionCheckRequest | ReplayJob | FunctionCallRequest
+    ) -> DefinitionCheckResult | ReplayJobResult | FunctionCallResult:
+        """See each of them."""
+        self._calls.prints_logs = not isinstance(request, FunctionCallRequest)
+        if isinstance(request, DefinitionCheckRequest):
+            return self._check(request.workflow)
+        if isinstance(request, ReplayJob):
+            return self._run_job(request)
+        module, _, function = request.function.partition(":")
+        self._calls.start_replay()
+        return FunctionCallResult(
+            getattr(import_module(module), function)(request.argument, self._step_types)
+        )
+
+    def _check(self, workflow: bytes) -> DefinitionCheckResult:
+        """As `validate` does."""
+        report = check_payload(workflow, self._step_types)
+        if not report.valid:
+            unknown = {
+                name: each
+                for name, each in placeholder_step_types(parse_definition_json(workflow)).items()
+                if name not in LEVEL1
+            }
+            report = check_payload(workflow, {**unknown, **self._step_types})
+        if not report.valid:
+            return DefinitionCheckResult(
+                "", report.error, tuple((each.path, each.message) for each in report.problems)
+            )
+        return DefinitionCheckResult(read_workflow_id(workflow))
+
+    def _run_job(self, job: ReplayJob) -> ReplayJobResult:
+        """Never raises: what goes wrong is the verdict."""
+        self._change = self._change if job.change is None else job.change
+        self._calls.start_replay()
+        known = ReplayVerdict(execution="", workflow_id="", version=None, outcome="not_replayed")
+        try:
+            bundle = unpack_bundle(job.bundle)
+            reader = BundleRecordingReader(bundle)
+            record = decode_execution(bundle.sources[bundle.id].record)
+            known = replace(
+                known, execution=bundle.id, workflow_id=record.workflow_id, version=record.workflow_version
+            )
+            self._calls.start_replay(known.execution, known.workflow_id, known.version)
+            return self._replay(
+                job, reader, known.workflow_id.removesuffix(INLINE_SUFFIX).removesuffix(DRAFT_SUFFIX)
+            )
+        except ThaiyyalError as error:
+            outcome: VerdictOutcome = "not_recorded" if isinstance(error, NotRecorded) else "not_replayed"
+            return ReplayJobResult(verdict=replace(known, outcome=outcome, why=error.message))
+        except MemoryError:
+            why = f"it needs more than {limits.memory_bytes_max >> 20} MiB of memory"
+        except BaseException as error:  # a function may raise anything; its text may have values
+            traceback.print_exc()
+            place = traceback.extract_tb(error.__traceback__)[-1]
+            why = f"it ends with {type(error).__name__} at {place.filename}:{place.lineno}"
+        return ReplayJobResult(verdict=replace(known, why=why), is_last=True)
+
+    def _replay(self, job: ReplayJob, reader: BundleRecordingReader, workflow_id: str) -> ReplayJobResult:
+        bundle, change = reader.bundle, self._change
+        changed = set() if change.workflow is None else {""}
+        if change.workflow is not None and job.only_for and workflow_id != job.only_for:
+            change = replace(
+                change, workflow=None, children={job.only_for: change.workflow, **change.children}
+            )
+            changed = set()
+        if change.children:
+            below = {_workflow_of(reader, id) for id in bundle.sources if id != bundle.id}
+            changed |= below & self._change.children.keys()
+            changed |= {""} if job.only_for and job.only_for in below else set()
+        replayed = replay(
+            reader, bundle.id, change, step_types=self._step_types, has_placeholders=bundle.has_placeholders
+        )
+        verdict = self._with_effects(replayed.verdict, reader)
+        has_sources = job.with_sources and verdict.outcome not in ("not_recorded", "not_replayed")
+        return ReplayJobResult(
+            verdict=verdict,
+            changed=tuple(sorted(changed)),
+            masked=bundle.masked,
+            has_placeholders=bundle.has_placeholders,
+            encoded_sources=msgspec.msgpack.encode(replayed.sources()) if has_sources else b"",
+        )
+
+    def _with_effects(self, verdict: ReplayVerdict, reader: BundleRecordingReader) -> ReplayVerdict:
+        """They come first, and in the place of the failures that they have led to."""
+        denied = dict(self._calls.denied)
+        if not denied:
+            return verdict
+        seqs = {(each.execution, each.step, each.path): each.seq for each in verdict.differences}
+        effects = [
+            ReplayDifference(
+                kind=EFFECT,
+                execution=execution,
+                workflow_id=_workflow_of(reader, execution),
+                step=step,
+                path=path,
+                text=text,
+                seq=seqs.get((execution, step, path)),
+            )
+            for (execution, step, path), text in denied.items()
+        ]
+        others = [
+            each for each in verdict.differences if (each.execution, each.step, each.path) not in denied
+        ]
+        return replace(verdict, outcome=EFFECT, differences=(*effects, *others))
+
+
+def _workflow_of(reader: BundleRecordingReader, id: str) -> str:
+    return decode_execution(reader.sources[id].record).workflow_id if id in reader.sources else ""
+
+
+def main() -> NoReturn:
+    """Ends when its starter closes the line, or ends."""
+    has_namespace = isolation.leave_network()  # first: another user namespace forgets the parent's signal
+    parent, descriptor, status_descriptor = map(int, sys.argv[1:])
+    confine(
+        parent_pid=parent,
+        address_space_bytes_max=limits.memory_bytes_max,
+        open_files_max=limits.open_files_max,
+        reserves_addresses=True,
+    )
+    requests, responses = os.fdopen(descriptor, "rb"), os.fdopen(os.dup(descriptor), "wb")
+
+    def respond(message: msgspec.Struct) -> None:
+        responses.write(encode_frame(message))
+        responses.flush()
+
+    setup, calls = (
+        msgspec.msgpack.decode(_read_frame(requests), type=ReplayRunnerSetup),
+        CallTracker(status_descriptor),
+    )
+    for module in setup.own:
+        import_module(module)
+    isolation.filter_system_calls(calls.record_effect)
+    isolation.deny_effects(calls.deny)
+    ready = ReplayRunnerReady("namespace" if has_namespace else "audit_hook")
+    logging.getLogger("workflow").setLevel(logging.CRITICAL)  # what `log` steps say has been said
+    try:
+        replayer = ReplayRequestHandler(load_step_types(setup.modules), calls)
+    except StepTypesInvalid as error:
+        advice = f"; it {calls.denied_outside} as it is imported: do that in the step that needs it"
+        respond(replace(ready, problem=f"{error}{advice if calls.denied_outside else ''}"))
+        os._exit(0)
+    gc.freeze()
+    gc.set_threshold(_YOUNG_OBJECTS)
+    respond(ready)
+    decode = msgspec.msgpack.Decoder(DefinitionCheckRequest | ReplayJob | FunctionCallRequest).decode
+    while True:
+        respond(replayer.handle(decode(_read_frame(requests))))
+
+
+def _read_frame(requests: BinaryIO) -> bytes:
+    head = requests.read(HEAD_BYTES)
+    if len(head) < HEAD_BYTES:
+        os._exit(0)  # whatever threads the user's code has left
+    return requests.read(int.from_bytes(head, "big"))
+
+
+if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
+    main()

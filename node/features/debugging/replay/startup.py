@@ -1,0 +1,187 @@
+"""Where a replay begins: at the start of its execution, or with what a fork or a migration has brought. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from node.coordinator.replay.timeline import Timeline
+from node.coordinator.run.apply import outstanding
+from node.coordinator.run.recordings import recorded_events as m
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.executions.recordings import RecordedRules
+from node.coordinator.state.state import Execution, Gate, StoredDefinition, decode_execution, encode_execution
+from node.features.debugging.replay.context import ReplayContext
+from node.features.debugging.replay.decryption import RecordingDecryptor
+from node.features.debugging.replay.definitions import REMOVED_PREFIX, DefinitionPairing, NotReplayed
+from node.features.debugging.replay.value_diff import is_same
+from node.language import codec
+
+
+def find_start_turn(
+    timeline: Timeline, pairing: DefinitionPairing, decryptor: RecordingDecryptor
+) -> int | None:
+    """The turn whose image a replay begins with; None: it begins as any start. Raises NotReplayed."""
+    turns, record = timeline.turns, timeline.record
+    migrations = [
+        at for at, turn in enumerate(turns) if type(turn.move) is m.PriorRecord and turn.move.control
+    ]
+    if not migrations and record.origin is None:
+        return None
+    has_other_inputs = _inputs(record, pairing, decryptor) != decryptor.value(record.context)
+    is_changed = (
+        has_other_inputs
+        or len(pairing.unchanged) < len(pairing.new.steps)
+        or len(pairing.same_policies) < len(pairing.new.segments)
+    )
+    if has_other_inputs and record.origin is not None:
+        raise NotReplayed(
+            f"it is a fork, and has taken over inputs whose defaults are changed; replay {record.origin}"
+        )
+    if migrations and pairing.has_same_layout and (record.origin is not None or not is_changed):
+        start = migrations[-1] + 1
+    elif record.origin is None:
+        return None
+    elif not pairing.has_same_layout:
+        raise NotReplayed(
+            f"it is a fork, and what it has taken over does not fit other steps or edges; replay {record.origin}"
+        )
+    else:
+        start = 0
+    while type(turns[start].move) is not m.RecordSnapshot or timeline.after(start).gate != Gate.OPEN:
+        if start == len(turns) - 1:
+            raise NotReplayed("it waits before its first step: nothing of it has run yet")
+        start += 1
+    image = turns[start].move
+    assert isinstance(image, m.RecordSnapshot)
+    inherited = {pairing.old.steps[step].id for step in timeline.after(start).outputs}
+    inherited |= {each.step for each in image.inherited.settled} if image.inherited else set()
+    for step in pairing.old.steps:
+        if step.id in inherited and step.index not in pairing.unchanged:
+            name, origin = (
+                pairing.names[step.index].removeprefix(REMOVED_PREFIX),
+                record.origin or "another execution",
+            )
+            raise NotReplayed(f"step {name} is changed, and its result was taken over; replay {origin}")
+    return start
+
+
+def apply_rules(t: Transition, rules: RecordedRules) -> None:
+    """The feature level and the limits of then."""
+    limits = replace(rules.limits(), write_window=1 << 30)
+    t.state.level, t.state.limits = rules.level, limits
+
+
+def start_execution(t: Transition, context: ReplayContext, start: int | None) -> bool:
+    """False: the execution has waited before its first step, and does so here."""
+    timeline, replay_definition = context.recording.timeline, context.definition
+    move, program = timeline.turns[start or 0].move, replay_definition.program
+    if not isinstance(move, m.PlainStart | m.RecordSnapshot):
+        raise NotReplayed("its recording does not begin with its start")
+    apply_rules(t, _without_size_limits(move.rules, context.record))
+    definition = StoredDefinition(replay_definition.compiled.payload, program.plan, program)
+    t.state.definitions[replay_definition.plan.hash] = definition
+    if start is not None:
+        assert isinstance(move, m.RecordSnapshot)
+        _load(t, context, timeline.after(start), move)
+        return True
+    record = context.record
+    x = t.accept(
+        record.id,
+        definition,
+        workflow_id=record.workflow_id,
+        version=record.workflow_version,
+        context=_inputs(record, context.pairing, context.session.decryptor),
+        priority=record.priority,
+        tags=record.tags,
+        tenant=record.tenant,
+        timeout_s=_limit_s(context),
+        parent=record.parent,
+        depth=record.depth,
+        keys=[""] * len(program.keys),
+        trace=record.trace,
+        is_recorded_later=True,
+    )
+    x.started_by, x.by_admin, x.label, x.draw = record.started_by, record.by_admin, record.label, record.draw
+    has_started = isinstance(move, m.PlainStart) or is_admitted(timeline.after(0))
+    t.begin_recording(x, is_plain=has_started and record.parent is None and not program.keys)
+    if has_started:
+        _open_roots(t, context, x)
+    return has_started
+
+
+def is_admitted(x: Execution) -> bool:
+    """It has passed all that is before its first step."""
+    return any(x.phases) or x.status == "completed"
+
+
+def admit_execution(t: Transition, context: ReplayContext, x: Execution, original: Execution) -> None:
+    """`then`: the execution as it was let in, which is when its time may begin."""
+    restore_deadline(t, x, original)
+    _open_roots(t, context, x)
+
+
+def restore_deadline(t: Transition, x: Execution, original: Execution) -> None:
+    """Its time is over when that of `then` is."""
+    t.touch(x)
+    if original.deadline and x.timeout_s:
+        x.deadline = original.deadline - original.timeout_s + x.timeout_s
+        t.fx.timers.append(TimerSet(TimerKey(x.id, -1, (), 0), x.deadline))
+
+
+def _open_roots(t: Transition, context: ReplayContext, x: Execution) -> None:
+    if x.unresolved:
+        t.open_roots(x, context.definition.program)
+    else:
+        t.finish(x, "completed")
+
+
+def _without_size_limits(rules: RecordedRules, record: Execution) -> RecordedRules:
+    """Values that lay elsewhere are whole here, so their sizes bound nothing."""
+    if not record.payloads:
+        return rules
+    return replace(rules, loop_results_bytes_max=1 << 40, signal_bytes_max=1 << 40)
+
+
+def _limit_s(context: ReplayContext) -> float:
+    old, new = context.pairing.old, context.definition.plan
+    is_of_level = context.record.timeout_s == (context.pairing.program.plan.max_execution_time_s or 0.0)
+    return (
+        (new.max_execution_time_s or 0.0)
+        if old.level != new.level and is_of_level
+        else context.record.timeout_s
+    )
+
+
+def _inputs(record: Execution, pairing: DefinitionPairing, decryptor: RecordingDecryptor) -> bytes | None:
+    """The record has them with their defaults. So one that is its old default is taken for one that was not given."""
+    context = decryptor.value(record.context)
+    if context is None or pairing.has_same_inputs or record.parent is not None:
+        return context
+    given, new = codec.decode(context), pairing.new.definition.inputs
+    for name, was in pairing.old.definition.inputs.items() if type(given) is dict else ():
+        if was.has_default and name in given and is_same(given[name], was.default):
+            if name in new and new[name].has_default:
+                given[name] = new[name].default
+            else:
+                del given[name]
+    return codec.encode(given)
+
+
+def _load(t: Transition, context: ReplayContext, original: Execution, image: m.RecordSnapshot) -> None:
+    decryptor, state = context.session.decryptor, t.state
+    x = decode_execution(encode_execution(original))
+    x.plan, x.outputs = context.definition.plan.hash, decryptor.values(x.outputs)
+    x.context, x.shared = decryptor.value(x.context), decryptor.value(x.shared)
+    x.starter = x.key_rows = x.payloads = None
+    x.release, x.late_at, x.keys = 0, 0.0, [""] * len(context.definition.program.keys)
+    state.accepted = x.number
+    t.begin_recording(x, image.inherited)
+    t.fx.touched.append(x)
+    if not x.status:
+        state.add_loaded(x)
+        for letter in image.letters:
+            state.deadletters.add(letter)
+        ready, timers = outstanding(state)
+        t.fx.ready += ready
+        t.fx.timers += timers

@@ -1,0 +1,31 @@
+"""What a step comes after. Its question does not say that, and a payment before its approval is another. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from node.coordinator.state.executions.program import Program
+
+
+def steps_before(program: Program, step: int) -> set[int]:
+    """Those that have ended before this one begins."""
+    sources: dict[int, list[int]] = defaultdict(list)
+    for each in program.segments:
+        for edge in program.edges_out[each.index]:
+            sources[edge.target].append(each.index)
+    segment = program.segment_of(step)
+    steps = [at for at in program.segments[segment].steps if at < step]
+    pending = list(sources[segment])
+    while scope := program.scope_of[segment]:
+        segment = program.loop_of[scope]
+        pending += sources[segment]
+    seen: set[int] = set()
+    while pending:
+        segment = pending.pop()
+        if segment not in seen:
+            seen.add(segment)
+            found = program.segments[segment]
+            steps += found.steps
+            pending += sources[segment]
+            pending += program.bodies[found.body].segments if found.body is not None else ()
+    return set(steps)

@@ -1,0 +1,157 @@
+"""/v1/executions/{id}/at, /evaluate and /origin: they only read, also those that are sent by POST."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, Final, TypeVar
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import TEXT, query
+from node.api.requests.bodies import ShortText
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.replies import AnyReply, Reply
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.authorization.permissions import Permission
+from node.caller import masked_reads
+from node.cluster.payloads.offload import offload_if_large
+from node.cluster.rpc.queries import Query
+from node.coordinator.replay.process.pool import recording_level_error
+from node.coordinator.state.feature_levels import RECORDING_LEVEL
+from node.features.debugging.time_travel.openapi import SCHEMAS as SCHEMAS
+from node.features.debugging.time_travel.queries import (
+    EvaluateAtEvent,
+    GetStateAtEvent,
+    GetValueLineage,
+    StateAtEventResponse,
+)
+from node.features.debugging.time_travel.render import evaluation_json, lineage_json, state_at_event_json
+from node.values.fields import mapper_of, values_in
+
+TAG: Final = "executions"
+
+A = TypeVar("A", bound=Struct)
+
+expression_chars_max: Final = 100_000
+path_depth_max: Final = 100
+_NUMBER_MAX: Final = 10**15 - 1
+_NUMBER: Final = "[0-9]{1,15}"
+_PATH: Final = rf"({_NUMBER}(\.{_NUMBER}){{0,{path_depth_max - 1}}})?"
+_STEP_BYTES: Final = 1024  # of values, which take as long to be written as one step
+_PROBLEMS: Final = (400, 404, 409, 413, 422, 429, 503)
+
+Number = Annotated[int, Meta(ge=0, le=_NUMBER_MAX)]
+
+
+class OriginBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`at`: the `seq` of an event; else the last that can be shown. `path`: a round of a loop; else that of the event.
+    `step`: the expression sees what this step sees."""
+
+    expression: Annotated[str, Meta(min_length=1, max_length=expression_chars_max)]
+    at: Number | None = None
+    path: Annotated[tuple[Number, ...], Meta(max_length=path_depth_max)] | None = None
+    step: ShortText | None = None
+
+
+class EvaluateAtBody(OriginBody, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`at`, `path` and `step` say where, as for the origin of a value. `first`: find the first event at which the
+    expression holds, from `at` on."""
+
+    first: bool = False
+
+
+@Route(
+    "GET /v1/executions/{id}/at/{seq}",
+    "getMoment",
+    Permission.READ,
+    {200: "Moment"},
+    parameters=(
+        query(
+            "path",
+            {"type": "string", "pattern": f"^{_PATH}$"},
+            "A round of a loop, as 2 or 2.0; empty: outside all loops. Without it, that of the event.",
+        ),
+        query("step", TEXT, "Adds the values that this step got and gave."),
+    ),
+    problems=_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_state_at_event(call: Call) -> AnyReply:
+    """An execution as it was after one of its events.
+
+    `seq` is that of the event, or `last`: the last one that can be shown.
+    """
+    query, seq = call.query(), call.parameters["seq"]
+    if seq != "last" and not re.fullmatch(_NUMBER, seq):
+        raise ApiError("invalid_value", f"an event is named by its `seq` or by `last`, not by {seq[:50]!r}")
+    at, path = None if seq == "last" else int(seq), _path_of(query.get("path"))
+    leader_query = GetStateAtEvent(await _recorded_id(call), at, path, query.get("step") or None)
+    return await _query_and_render(call, leader_query, state_at_event_json)
+
+
+@Route(
+    "POST /v1/executions/{id}/evaluate",
+    "evaluateAtMoment",
+    Permission.READ,
+    {200: "MomentValue"},
+    body=EvaluateAtBody,
+    problems=(*_PROBLEMS, 408, 415),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def evaluate(call: Call) -> AnyReply:
+    """What an expression gives at an event of an execution, or the first event at which it holds."""
+    body = await call.read(EvaluateAtBody)
+    leader_query = EvaluateAtEvent(
+        await _recorded_id(call), body.expression, body.at, body.path, body.step, body.first
+    )
+    return await _query_and_render(call, leader_query, evaluation_json)
+
+
+@Route(
+    "POST /v1/executions/{id}/origin",
+    "findOrigin",
+    Permission.READ,
+    {200: "ValueOrigin"},
+    body=OriginBody,
+    problems=(*_PROBLEMS, 408, 415),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def find_lineage(call: Call) -> AnyReply:
+    """Where the value of an expression came from, at an event of an execution."""
+    body = await call.read(OriginBody)
+    leader_query = GetValueLineage(await _recorded_id(call), body.expression, body.at, body.path, body.step)
+    return await _query_and_render(call, leader_query, lineage_json)
+
+
+def _path_of(text: str | None) -> tuple[int, ...] | None:
+    if text is None:
+        return None
+    if not re.fullmatch(_PATH, text):
+        raise invalid_query(
+            "path", f"must be numbers of rounds with dots between, such as 2.0, got {text[:50]!r}"
+        )
+    return tuple(map(int, text.split("."))) if text else ()
+
+
+async def _recorded_id(call: Call) -> str:
+    """A leader of an earlier release does not know the questions. Raises NotFound, NotRecorded."""
+    id = await execution_id_of(call)
+    if call.node.level() < RECORDING_LEVEL:
+        with masked_reads():
+            await call.node.engine.get(id)
+        raise recording_level_error()
+    return id
+
+
+async def _query_and_render(call: Call, leader_query: Query[A], render: Callable[[A], bytes]) -> Reply:
+    found = await call.call_leader(leader_query)
+    mapper = mapper_of(type(found))
+    assert mapper is not None
+    size = sum(len(value) for value, _ in values_in(found, mapper))
+    if isinstance(found, StateAtEventResponse):
+        size += _STEP_BYTES * len(found.moment.view.steps or ())
+    return Reply(await offload_if_large(size, partial(render, found)))

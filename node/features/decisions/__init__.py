@@ -1,1 +1,0 @@
-"""What waits for somebody's decision: calls that others have to agree to."""

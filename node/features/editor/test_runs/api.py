@@ -1,0 +1,384 @@
+"""/v1/trials: what a step of a drawing sees, what an expression gives there, and running a part of the drawing."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from contextlib import suppress
+from typing import Annotated, Any, Final, Literal, TypeVar
+
+import msgspec
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+from msgspec.structs import replace
+
+from node.api.change_requests.body_classification import (
+    BodyClassification,
+    classify_body_inputs,
+    decode_if_classifiable,
+)
+from node.api.ids import new_execution_id
+from node.api.openapi.schema import CREATE_PROBLEMS, query
+from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject
+from node.api.requests.idempotency import key_as_sent
+from node.api.requests.short_ids import execution_id_of, resolve_execution_id
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.render import execution_reply
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.authorization.evaluator import SOME
+from node.authorization.permissions import Permission
+from node.caller import acting_as
+from node.coordinator.engine import FULL_TEST_RUN, TEST_RUN_TAG, StartRequest
+from node.errors import AgreementNeeded, Conflict, Forbidden, NotFound, Problem, RequestInvalid, ThaiyyalError
+from node.features.editor.test_runs.background import EditorProcessPool
+from node.features.editor.test_runs.classification import classify_test_run
+from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
+from node.features.editor.test_runs.messages import (
+    DerivedTestRun,
+    EditorJob,
+    PreviewResponse,
+    RunOutline,
+    ValuesRequest,
+)
+from node.features.editor.test_runs.openapi import SCHEMAS as SCHEMAS
+from node.features.editor.test_runs.queries import GetSourceExecutionValues, SourceExecutionValues
+from node.features.editor.test_runs.render import render_test_run
+from node.features.editor.test_runs.sample_runs.cluster_run import (
+    start_sample_run,
+    verdict_reply,
+    wait_for_verdict,
+    with_read_permission,
+)
+from node.language.loading.loader import steps_max
+from node.language.messages import WorkflowClassification
+from node.language.v2.plan import LOOP_DEPTH_MAX
+from node.telemetry.trace_ids import current_trace
+from node.values.class_keys import ClassKeys
+from node.values.classified_format import KeyScope
+
+TAG: Final = "trials"
+TAG_ABOUT: Final = "Try steps of a drawing, and see what its expressions give"
+
+T = TypeVar("T", PreviewResponse, DerivedTestRun)
+
+executions_max: Final = 10
+text_chars_max: Final = 100_000
+wait_s_max: Final = 300.0
+
+_PLACE: Final = re.compile(r"\b(?:nodes|edges)\[\d+\]")
+_WAIT: Final = query(
+    "wait_s", {"type": "number", "minimum": 0, "maximum": wait_s_max}, "Wait so long for its end."
+)
+_PREVIEW_PROBLEMS: Final = (400, 404, 408, 413, 415, 422, 429, 503)
+
+ExecutionId = Annotated[str, Meta(min_length=1, max_length=100)]
+ItemNumber = Annotated[int, Meta(ge=0, le=10**9)]
+Executions = ExecutionId | Annotated[list[ExecutionId], Meta(max_length=executions_max)] | None
+Item = ItemNumber | Annotated[list[ItemNumber], Meta(max_length=LOOP_DEPTH_MAX)] | None
+
+
+class LookBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials:look`. Values come from `inputs`, then the workflow's `_samples`, then `execution`: an id, or
+    several of which the first with a value counts. `item`: in a loop the number of the element; a list in nested ones.
+    `field`: of the step's data; in an expression of an array step the first element is seen."""
+
+    workflow: WorkflowObject
+    step: ShortText
+    execution: Executions = None
+    item: Item = None
+    inputs: InputsObject | UnsetType = UNSET
+    field: Annotated[str, Meta(max_length=1000)] = ""
+
+
+class EvaluateBody(LookBody, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials:evaluate`: as for `:look`, and the text of the field."""
+
+    text: Annotated[str, Meta(max_length=text_chars_max)]
+    kind: Literal["expression", "template"] = "expression"
+
+
+class TrialBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials`; values come as for `:look`. `up_to`: all that leads to the step runs, too. `to_end`: the whole
+    workflow runs, with those results of `execution` that still stand. `send`: the steps that may write.
+    `draft_of`: the steps have the rights of this workflow, for whoever may register it."""
+
+    workflow: WorkflowObject
+    step: ShortText | None = None
+    execution: Executions = None
+    item: Item = None
+    inputs: InputsObject | UnsetType = UNSET
+    up_to: bool = False
+    to_end: bool = False
+    send: Annotated[list[ShortText], Meta(max_length=steps_max)] = []
+    idempotency_key: ShortText | None = None
+    wait_s: Annotated[float, Meta(ge=0, le=wait_s_max)] = 0.0
+    draft_of: WorkflowId | None = None
+
+
+class SampleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+    """`POST /v1/trials:sample`."""
+
+    workflow: WorkflowObject
+    sample: Annotated[
+        Raw,
+        Meta(
+            description="{inputs, results, expect}: `results` has what steps with an effect would give, by their ids.",
+            extra_json_schema={"type": "object"},
+        ),
+    ]
+    idempotency_key: ShortText | None = None
+    wait_s: Annotated[float, Meta(ge=0, le=wait_s_max)] = 30.0
+
+
+@Route(
+    "POST /v1/trials:look",
+    "lookAtStep",
+    Permission.READ,
+    {200: "Sight"},
+    body=LookBody,
+    problems=_PREVIEW_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def look(call: Call) -> AnyReply:
+    """What an expression of a step sees, with the values that are known.
+
+    It changes nothing, and works while the workflow has faults.
+    """
+    await call.check(Permission.READ, SOME)
+    fields = await call.read(LookBody)
+    return Reply((await _run_job(call, PreviewResponse, fields, task="look", field=fields.field))[0].json)
+
+
+@Route(
+    "POST /v1/trials:evaluate",
+    "evaluateText",
+    Permission.READ,
+    {200: "Evaluation"},
+    body=EvaluateBody,
+    problems=_PREVIEW_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def evaluate(call: Call) -> AnyReply:
+    """The value that an expression or template has in a step, or why it has none.
+
+    It changes nothing. Secrets are `***`.
+    """
+    await call.check(Permission.READ, SOME)
+    fields = await call.read(EvaluateBody)
+    found, _ = await _run_job(
+        call, PreviewResponse, fields, task=fields.kind, field=fields.field, text=fields.text
+    )
+    return Reply(found.json)
+
+
+async def _derive_test_run(
+    call: Call, fields: TrialBody
+) -> tuple[DerivedTestRun, WorkflowClassification | None, tuple[bytes, ...]]:
+    """(what is to be started, its marks, the rows of keys that its values come from)."""
+    task = "to_end" if fields.to_end else "up_to" if fields.up_to else "step"
+    with acting_as(replace(call.caller, wants_masks=False, carries=0)):  # these values are for its steps
+        test_run, runs = await _run_job(call, DerivedTestRun, fields, task=task, send=tuple(fields.send))
+    classification = await classify_test_run(call, test_run, runs, fields.draft_of or "")
+    return test_run, classification, tuple(run.row for run in runs if run.row)
+
+
+async def _classify_body(call: Call, body: bytes) -> BodyClassification:
+    fields = decode_if_classifiable(call, body)
+    if fields is None or fields.inputs is UNSET:
+        return BodyClassification()
+    _, classification, sources = await _derive_test_run(call, fields)
+    return (await classify_body_inputs(call, classification, fields.inputs))._replace(sources=sources)
+
+
+@Route(
+    "POST /v1/trials",
+    "startTrial",
+    Permission.START,
+    {200: "Execution", 202: "Execution"},
+    body=TrialBody,
+    classify_body=_classify_body,
+    problems=(*CREATE_PROBLEMS, 404),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def start_test_run(call: Call) -> AnyReply:
+    """Run one step of a workflow, all up to it, or all that a correction changes; what would write is refused first.
+
+    It is an execution of a workflow that is sent along, and judged as one.
+    """
+    approval_needed: AgreementNeeded | None = None
+    try:
+        await call.check_inline_workflow()
+    except AgreementNeeded as error:
+        approval_needed = error  # nobody is asked to agree to what would be refused
+    fields = await call.read(TrialBody)
+    if call.node.level() < 6:  # an earlier leader would run it as any execution
+        raise Conflict(
+            "a trial needs feature level 6 of the cluster: upgrade the nodes that `status` names first"
+        )
+    key = key_as_sent(call, fields.idempotency_key)
+    if fields.up_to and fields.to_end:
+        raise invalid_value("to_end", "goes without `up_to`: a trial ends at the step, or at the end")
+    if fields.step is None and not fields.to_end:
+        message = "is required, unless the trial goes `to_end`"
+        raise ApiError("missing_field", f"step: {message}", problems=[Problem("step", message)])
+    test_run, classification, sources = await _derive_test_run(call, fields)
+    if approval_needed is not None:
+        raise approval_needed
+    tags = {TEST_RUN_TAG: FULL_TEST_RUN if fields.to_end or fields.step is None else fields.step}
+    request = StartRequest(
+        execution_id=new_execution_id(),
+        workflow=test_run.definition,
+        inputs=test_run.inputs,
+        tags=tags | ({"corrects": test_run.corrects} if test_run.corrects else {}),
+        idempotency_key=key,
+        digest=await _digest(call, fields, classification) if key is not None else b"",
+        by=call.caller,
+        tenant=call.caller.tenant,
+        trace=current_trace.get(),
+        draft_of=fields.draft_of or "",
+        extra_classification=classification,
+        sources=sources,
+    )
+    [started] = await call.node.engine.start([request], wait_s=0.0 if call.caller.carries else fields.wait_s)
+    if isinstance(started, ThaiyyalError):
+        raise _with_source_paths(started, test_run.places)
+    return execution_reply(started, is_new=True)
+
+
+@Route(
+    "GET /v1/trials/{id}",
+    "getTrial",
+    Permission.READ,
+    {200: "Trial"},
+    parameters=(_WAIT,),
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_test_run(call: Call) -> AnyReply:
+    """The results of the steps that a trial ran, in loops those for its item."""
+    wait_s = call.query().number("wait_s")
+    view = await call.node.engine.get(await execution_id_of(call), steps=True, wait_s=wait_s)
+    if TEST_RUN_TAG not in view.tags:
+        raise NotFound(f"execution {view.id} is no trial; GET /v1/executions/{view.id} has its results")
+    return Reply(as_json(render_test_run(view)))
+
+
+@Route(
+    "POST /v1/trials:sample",
+    "trySample",
+    Permission.START,
+    {200: "SampleVerdict", 202: "SampleVerdict"},
+    body=SampleBody,
+    problems=(*CREATE_PROBLEMS, 404),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def start_on_sample(call: Call) -> AnyReply:
+    """Run a whole workflow on a sample, which answers for all steps with an effect: nothing is sent.
+
+    It is an execution of a workflow that is sent along, and judged as one. 202: it has not ended within `wait_s`.
+    """
+    with suppress(AgreementNeeded):  # that is said when the trial is known to be in order
+        await call.check_inline_workflow()
+    fields = await call.read(SampleBody)
+    key = key_as_sent(call, fields.idempotency_key)
+    workflow, sample = bytes(fields.workflow), bytes(fields.sample)
+    return verdict_reply(await start_sample_run(call, workflow, sample, wait_s=fields.wait_s, key=key))
+
+
+@Route(
+    "GET /v1/trials/{id}/verdict",
+    "getSampleVerdict",
+    Permission.READ,
+    {200: "SampleVerdict", 202: "SampleVerdict"},
+    parameters=(_WAIT,),
+    problems=(400, 404, 409, 429, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_verdict(call: Call) -> AnyReply:
+    """What a trial on a sample has come to: each step's value, the way, and how it differs from what was expected."""
+    wait_s = call.query().number("wait_s")
+    return verdict_reply(await wait_for_verdict(call, await execution_id_of(call), wait_s=wait_s))
+
+
+async def _run_job(
+    call: Call, kind: type[T], fields: LookBody | TrialBody, **task: Any
+) -> tuple[T, list[RunOutline]]:
+    """By a process of its own, which asks for the values that it needs."""
+
+    async def fetch(request: ValuesRequest) -> SourceExecutionValues:
+        return await call.call_leader(
+            GetSourceExecutionValues(
+                request.execution_id,
+                request.steps,
+                request.inputs,
+                request.definition,
+                is_whole=issubclass(kind, DerivedTestRun),
+            )
+        )
+
+    named = [fields.execution] if isinstance(fields.execution, str) else fields.execution or []
+    with with_read_permission(call):
+        job = EditorJob(
+            workflow=bytes(fields.workflow),
+            step=fields.step,
+            runs=[
+                await _outline(call, each, is_copied=kind is DerivedTestRun) for each in dict.fromkeys(named)
+            ],
+            item=(fields.item,) if isinstance(fields.item, int) else tuple(fields.item or ()),
+            inputs=None
+            if fields.inputs is UNSET or bytes(fields.inputs) == b"null"
+            else bytes(fields.inputs),
+            own=call.server.singleton(PythonStepInfo).effects(call),
+            with_code=call.server.singleton(PythonStepInfo).with_code(call),
+            packages=await packages_for(call, bytes(fields.workflow)),
+            **task,
+        )
+        result = await call.node.service(EditorProcessPool).run_for_call(call, job, fetch)
+    assert isinstance(result, kind)
+    return result, job.runs
+
+
+async def _outline(call: Call, given: str, *, is_copied: bool) -> RunOutline:
+    """`is_copied`: its values become those of a trial, which all see who see workflows that are sent along."""
+    execution_id = await resolve_execution_id(call.call_leader, given)
+    found = await call.call_leader(GetSourceExecutionValues(execution_id))
+    if is_copied and found.hidden_from_viewers:
+        raise Forbidden(
+            f"rules hide the executions of {found.hidden_from_viewers} from viewers, and a trial would show them the "
+            f'values of {execution_id}: try with values of your own, or have Workflow::"inline" hidden likewise'
+        )
+    return RunOutline(
+        execution_id,
+        found.types,
+        found.tags.get(TEST_RUN_TAG, FULL_TEST_RUN) == FULL_TEST_RUN,
+        found.classification,
+        found.row,
+    )
+
+
+async def _digest(call: Call, fields: TrialBody, classification: WorkflowClassification | None) -> bytes:
+    """A repetition is told by what was sent: values that are computed may differ, as `now()` does."""
+    sent = msgspec.json.encode(replace(fields, wait_s=0.0, idempotency_key=None))
+    if classification is not None and call.node.opening.may_have_marks(call.caller.tenant, or_unheard=True):
+        return (
+            ClassKeys(await call.node.opening.class_key(call.caller.tenant))
+            .encryptor(KeyScope(b"", ()))
+            .digest(sent)
+        )
+    encryptor = await call.node.opening.encryptor_for_new()
+    return hashlib.sha256(sent).digest() if encryptor is None else encryptor.digest(sent)
+
+
+def _with_source_paths(error: ThaiyyalError, source_paths: dict[str, str]) -> ThaiyyalError:
+    """With the places that its problems have in what was sent."""
+    if not isinstance(error, RequestInvalid):
+        return error
+
+    def moved(text: str) -> str:
+        return _PLACE.sub(lambda found: source_paths.get(found[0], found[0]), text)
+
+    problems = [Problem(moved(each.path), moved(each.message), each.code) for each in error.problems]
+    return RequestInvalid(
+        moved(error.message), code=error.detail_code, status=error.status, problems=problems
+    )

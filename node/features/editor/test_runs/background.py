@@ -1,0 +1,200 @@
+"""The processes that compute for editors (`computing.py`): started when somebody asks, ended when nobody has for a
+while. A node at which nobody draws has none."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final, Self
+
+import msgspec
+
+from node import helper_process
+from node.api.responses.problems import ApiError
+from node.api.server import Call
+from node.cluster.background import NodeContext
+from node.errors import Overloaded, Problem, TooLarge, Unavailable
+from node.features.editor.test_runs.installed_steps import PythonStepInfo, packages_for
+from node.features.editor.test_runs.messages import (
+    DerivedTestRun,
+    EditorJob,
+    EditorJobRejected,
+    EditorJobResult,
+    FromProcess,
+    SampleJob,
+    ValuesRequest,
+    message_bytes_max,
+)
+from node.features.editor.test_runs.queries import SourceExecutionValues
+from node.features.editor.test_runs.sample_runs.cluster_run import SampleRunBuilder
+from node.framing import encode_frame
+
+log = logging.getLogger(__name__)
+
+processes_max: Final = 2
+jobs_max: Final = 64
+"""That run or wait; one more is refused."""
+jobs_of_caller_max: Final = 32
+"""A form asks for all its fields at once."""
+answer_s_max: Final = 15.0
+"""For each message of a process. Its own bounds end a job long before, unless it is stuck in one operation."""
+fetched_bytes_max: Final = 64 * 1024 * 1024
+"""Of executions' values, for one job."""
+IDLE_S: Final = 300.0
+
+_decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
+
+ValueFetcher = Callable[[ValuesRequest], Awaitable[SourceExecutionValues]]
+
+
+class _ProcessLost(Exception):
+    """A process has ended before its answer."""
+
+
+class EditorProcessPool(SampleRunBuilder):
+    """Owner of the processes, and of the turns at them."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """Nothing is started yet."""
+        return cls()
+
+    def __init__(self) -> None:
+        self._slots = asyncio.Semaphore(processes_max)
+        self._idle: list[asyncio.subprocess.Process] = []
+        self._jobs: dict[str, int] = {}
+        self._tasks: set[asyncio.Task[EditorJobResult]] = set()
+        self._was_used = False
+
+    async def on_sample(self, call: Call, workflow: bytes, sample: bytes) -> tuple[bytes, bytes]:
+        """See Deriver."""
+        own = call.server.singleton(PythonStepInfo)
+        job = SampleJob(
+            workflow=workflow,
+            sample=sample,
+            own=own.effects(call),
+            connected=own.connected(call),
+            packages=await packages_for(call, workflow),
+            with_code=own.with_code(call),
+        )
+        result = await self.run_for_call(call, job, _no_values)
+        assert isinstance(result, DerivedTestRun)
+        return result.definition, result.inputs
+
+    async def run_for_call(
+        self, call: Call, job: EditorJob | SampleJob, fetch: ValueFetcher
+    ) -> EditorJobResult:
+        """As `carry_out`, in the turn of the caller. Raises ApiError for one that is refused."""
+        result = await self.run_job(job, fetch, who=f"{call.caller.tenant} {call.caller.subject}")
+        if isinstance(result, EditorJobRejected):
+            problems = [Problem(path, message) for path, message in result.problems]
+            raise ApiError(result.code, result.message, problems=problems)
+        return result
+
+    async def run_job(self, job: EditorJob | SampleJob, fetch: ValueFetcher, *, who: str) -> EditorJobResult:
+        """Raises Overloaded, Unavailable, TooLarge, and what `fetch` raises."""
+        wait = "wait to be computed at this node; ask again in a moment"
+        if self._jobs.get(who, 0) >= jobs_of_caller_max:
+            raise Overloaded(f"{jobs_of_caller_max} expressions of yours {wait}", limit="jobs_of_caller_max")
+        if sum(self._jobs.values()) >= jobs_max:
+            raise Overloaded(f"{jobs_max} expressions {wait}", limit="jobs_max")
+        self._jobs[who] = self._jobs.get(who, 0) + 1
+        try:
+            await self._slots.acquire()
+            # Who types gives up most requests. The job then ends by itself, and its process serves the next one.
+            task = asyncio.create_task(self._run_in_slot(job, fetch), name="trials.compute")
+            self._tasks.add(task)
+            task.add_done_callback(self._release_slot)
+            return await asyncio.shield(task)
+        finally:
+            self._jobs[who] -= 1
+            if not self._jobs[who]:
+                del self._jobs[who]
+
+    def _release_slot(self, task: asyncio.Task[EditorJobResult]) -> None:
+        self._tasks.discard(task)
+        self._slots.release()
+        if not task.cancelled():
+            task.exception()  # whoever asked has it, or has gone
+
+    async def _run_in_slot(self, job: EditorJob | SampleJob, fetch: ValueFetcher) -> EditorJobResult:
+        self._was_used = True
+        self._idle = [process for process in self._idle if process.returncode is None]
+        if self._idle:
+            with contextlib.suppress(
+                _ProcessLost
+            ):  # it may have died while it was idle, and a job changes nothing
+                return await self._compute(self._idle.pop(), job, fetch)
+        try:
+            return await self._compute(await _start_process(), job, fetch)
+        except _ProcessLost:
+            text = (
+                "the process that computed this has ended; ask again, and see the node's log if it stays so"
+            )
+            raise Unavailable(text) from None
+
+    async def _compute(
+        self, process: asyncio.subprocess.Process, job: EditorJob | SampleJob, fetch: ValueFetcher
+    ) -> EditorJobResult:
+        try:
+            result = await _exchange(process, job, fetch)
+        except BaseException:
+            await helper_process.kill_helper(process)
+            raise
+        self._idle.append(process)
+        return result
+
+    async def run(self) -> None:
+        """Ends the processes that nobody needs."""
+        while True:
+            self._was_used = False
+            await asyncio.sleep(IDLE_S)
+            while self._idle and not self._was_used:
+                await helper_process.kill_helper(self._idle.pop())
+
+    async def close(self) -> None:
+        """Ends all."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        while self._idle:
+            await helper_process.kill_helper(self._idle.pop())
+
+
+async def _no_values(request: ValuesRequest) -> SourceExecutionValues:
+    raise AssertionError("a sample takes no values of executions")
+
+
+async def _start_process() -> asyncio.subprocess.Process:
+    return await helper_process.start_helper("node.features.editor.test_runs.job_process")
+
+
+async def _exchange(
+    process: asyncio.subprocess.Process, job: EditorJob | SampleJob, fetch: ValueFetcher
+) -> EditorJobResult:
+    data, fetched = encode_frame(job), 0
+    while True:
+        try:
+            async with asyncio.timeout(answer_s_max):
+                await helper_process.send_frame(process, data)
+                message = _decode(
+                    await helper_process.receive_frame(process, message_bytes_max, what="the trial")
+                )
+        except TimeoutError:
+            raise TooLarge(f"this could not be computed within {answer_s_max:g} s (answer_s_max)") from None
+        except (EOFError, ConnectionError):
+            log.warning(
+                "the process that computes for editors has ended", extra={"event": "trials.process_lost"}
+            )
+            raise _ProcessLost from None
+        if not isinstance(message, ValuesRequest):
+            result: EditorJobResult = message
+            return result
+        data = encode_frame(await fetch(message))
+        fetched += len(data)
+        if fetched > fetched_bytes_max:
+            raise TooLarge(
+                f"this needs over {fetched_bytes_max} bytes of executions' values (fetched_bytes_max)"
+            )

@@ -1,0 +1,51 @@
+"""A trial is marked as its drawing is, and as the executions are that it takes values from.
+
+Its definition declares no inputs, and what its steps are given may be computed of anything: that has all classes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from node.api.server import Call
+from node.cluster.payloads.queries import GetInputClassification
+from node.errors import RequestInvalid
+from node.features.editor.test_runs.messages import DerivedTestRun, RunOutline
+from node.language.messages import WorkflowClassification
+from node.language.mocks.provided_results import PREFIX
+from node.values.classified_inputs import classes_in, merge_classifications
+from node.values.references import fields_of, text_of_element
+
+
+async def classify_test_run(
+    call: Call, test_run: DerivedTestRun, runs: Sequence[RunOutline], draft_of: str
+) -> WorkflowClassification | None:
+    """By which its inputs are sealed; None: nothing is marked."""
+    classification, tenant = test_run.classification, call.caller.tenant
+    if (
+        classification is not None
+        and not (classification.subjects or classification.inputs)
+        and call.node.level() < 8
+    ):
+        classification = None  # until then a `class` at a step is an editor's key
+    if call.node.opening.may_have_marks(tenant, or_unheard=True):
+        with suppress(RequestInvalid):  # the start says it, with the places of the drawing
+            classification = merge_classifications(
+                classification,
+                await call.call_leader(
+                    GetInputClassification(
+                        tenant, test_run.definition, draft_of or test_run.workflow_id, None
+                    )
+                ),
+            )
+    for run in runs:
+        classification = merge_classifications(classification, run.classification)
+    if classification is None:
+        return None
+    all_classes = classes_in(classification)
+    names = [text_of_element(name) or "" for name, _ in fields_of(test_run.inputs) or ()]
+    return WorkflowClassification(
+        classification.subjects,
+        classification.inputs | {name: all_classes for name in names if name.startswith(PREFIX)},
+    )

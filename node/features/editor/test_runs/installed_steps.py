@@ -1,0 +1,61 @@
+"""What a process that computes is told of the steps which are not built in."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from typing import Final
+
+from node.api.server import Call
+from node.language.packages.descriptions import PackageDescription, Schema
+from node.language.packages.step_data import code_fields
+
+_NAME: Final = re.compile(rb':\s{0,100}"([a-z][a-z0-9_.-]{0,127})"')
+
+
+async def packages_for(call: Call, workflow: bytes) -> list[PackageDescription]:
+    """Each with the steps whose names stand anywhere in the text, which is not parsed in this process."""
+    installed = await call.node.catalog.shelf()
+    words = (
+        await asyncio.to_thread(lambda: {each[1] for each in _NAME.finditer(workflow)})
+        if installed
+        else set()
+    )
+    return [
+        PackageDescription(
+            name=package.name,
+            version=package.version,
+            steps={name: each for name, each in package.steps.items() if name.encode() in words},
+        )
+        for package in installed.values()
+    ]
+
+
+class PythonStepInfo:
+    """They are loaded when the node starts."""
+
+    def __init__(self) -> None:
+        self._effects: dict[str, str] | None = None
+        self._with_code: dict[str, Schema] | None = None
+
+    def with_code(self, call: Call) -> dict[str, Schema]:
+        if self._with_code is None:
+            self._with_code = {
+                each["name"]: each["schema"]
+                for each in call.node.step_types()
+                if code_fields(each.get("schema", {}))
+            }
+        return self._with_code
+
+    def effects(self, call: Call) -> dict[str, str]:
+        if self._effects is None:
+            self._effects = {
+                each["name"]: each["effect"] for each in call.node.step_types() if each.get("user")
+            }
+        return self._effects
+
+    def connected(self, call: Call) -> list[str]:
+        """Those that take a connection."""
+        return [
+            each["name"] for each in call.node.step_types() if each.get("user") and each.get("connection")
+        ]

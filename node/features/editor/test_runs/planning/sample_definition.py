@@ -1,0 +1,260 @@
+"""The definition that a trial on a sample runs: the workflow's graph, of which only what computes is left.
+
+It is written anew from the loaded steps, and a step is kept only if its type is known to be pure, or a loop. Every
+other one becomes one of `sampled.py`. So nothing else that the file says comes into it: no policy but retries, no
+connection, no secret, no class, no key of a trial.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
+
+from node.features.editor.test_runs.planning.samples import (
+    MockedStep,
+    Sample,
+    entry_problems,
+    raise_sample_problems,
+    suggestion_suffix,
+)
+from node.language.definition import Definition, ValidationIssue
+from node.language.inputs import bind_inputs
+from node.language.loading import loader
+from node.language.mocks.provided_results import ON_SAMPLE, PREFIX, TEST_RUN_KEY
+from node.language.mocks.sample_steps import DELAY_TYPES, SAMPLE, SAMPLED, SAMPLED_APPROVAL
+from node.language.packages.pins import (
+    KEY,
+    NO_PACKAGES,
+    Packages,
+    step_names,
+    usable_packages_in,
+    versions_of,
+)
+from node.language.packages.step_data import looks_like_template, schema_with_code, with_code_quoted
+from node.language.plan import Plan, compile_plan
+from node.language.policies.node_labels import placeholder_step_types, python_name
+from node.language.policies.placement import to_policy_fields
+from node.language.steps.base import Step, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.templates import expression_spans
+from node.language.v2.step_types import OVERRIDABLE_TYPES, SHAPES
+from node.language.values import Value
+
+NO_TYPES: Final[Mapping[str, StepType]] = MappingProxyType({})
+
+LOOPS: Final = frozenset({"for_each", "while_loop"})
+_CONTROL_FLOW_TYPES: Final = LOOPS | {"retry", "timeout", "try_catch"}
+_SHARED_STATE_TYPES: Final = frozenset(
+    {"variable", "counter", "accumulator", "context_variable", "context_constant"}
+)
+_NO_DELAY: Final = {"initial_delay": "0s", "max_delay": "0s"}
+
+
+class SampleRunDefinition(NamedTuple):
+    """What is to be started. Steps and edges have the ids and the places that they have in the workflow."""
+
+    definition: dict[str, Any]
+    inputs: dict[str, Value]
+
+
+class MockablePlan(NamedTuple):
+    """A workflow with stand-ins for the types that are not installed: those of `absent`."""
+
+    plan: Plan
+    absent: frozenset[str]
+
+
+def load_with_placeholders(
+    tree: Mapping[str, Any], own: Mapping[str, StepType] = NO_TYPES, packages: Packages = NO_PACKAGES
+) -> MockablePlan:
+    """`own`: the Python steps that are there. Raises LoadError."""
+    tree = {key: value for key, value in tree.items() if key != TEST_RUN_KEY}
+    packages, tree[KEY] = usable_packages_in(tree, packages)
+    available = {*LEVEL1, *OVERRIDABLE_TYPES, *own, *step_names(packages)}
+    absent = {name: each for name, each in placeholder_step_types(tree).items() if name not in available}
+    if absent and tree.get("language") == 2:
+        tree["nodes"] = [_quote_possible_code(node, absent) for node in tree["nodes"]]
+    definition = loader.load(tree, registry={**absent, **LEVEL1, **own}, packages=packages)
+    return MockablePlan(compile_plan(definition), frozenset(absent))
+
+
+def build_sample_run(
+    tree: Mapping[str, Any],
+    sample: Sample,
+    own: Mapping[str, StepType] = NO_TYPES,
+    packages: Packages = NO_PACKAGES,
+) -> SampleRunDefinition:
+    """Raises LoadError: for the workflow, for the inputs, and with the code `sample_invalid`."""
+    plan, absent = load_with_placeholders(tree, own, packages)
+    workflow = plan.definition
+    raise_sample_problems(_mismatches(plan, sample))
+    unmocked = {
+        step.id for step in workflow.steps if step.id not in sample.results and _runs_unmocked(workflow, step)
+    }
+    pins = {workflow.package_of(step) for step in workflow.steps if step.id in unmocked} - {""}
+    definition: dict[str, Any] = {
+        "language": workflow.level,
+        **({KEY: versions_of(sorted(pins))} if pins else {}),
+        "nodes": [
+            _real_step(workflow, step) if step.id in unmocked else _mock_step(workflow, step, absent)
+            for step in workflow.steps
+        ],
+        "edges": [
+            {"source": edge.source, "target": edge.target, "sourceHandle": edge.handle}
+            for edge in workflow.edges
+        ],
+        TEST_RUN_KEY: {"step": None, "workflow": tree, ON_SAMPLE: True},
+    }
+    given = {
+        "results": sample.results,
+        "now": sample.now,
+        "expect": list(sample.expect),
+        "expect_error": sample.expect_error,
+    }
+    inputs = {name: each for name, each in bind_inputs(workflow, sample.inputs).items() if PREFIX not in name}
+    return SampleRunDefinition(definition, inputs | {PREFIX + SAMPLE: given})
+
+
+def enclosing_loops_by_step(plan: Plan) -> dict[str, tuple[str, ...]]:
+    """For each step, outermost first. An approval is one for the steps behind its port `remind`."""
+    bodies: dict[int, tuple[str, ...]] = {0: ()}
+    found: dict[str, tuple[str, ...]] = {}
+    for segment in plan.segments:  # a body comes behind its loop
+        found |= {plan.steps[index].id: bodies[segment.scope] for index in segment.steps}
+        if segment.body is not None:
+            bodies[segment.body] = (*bodies[segment.scope], plan.steps[segment.steps[0]].id)
+    return found
+
+
+def steps_needing_mocks(plan: Plan) -> dict[str, str]:
+    """Those for which a sample has to have a result, with their types; "" for one that is not built into level 2."""
+    workflow = plan.definition
+    own = {step.id for step in workflow.steps if python_name(step, workflow.level)}
+    return {
+        step.id: step.type if workflow.level == 2 and step.id not in own else ""
+        for step in workflow.steps
+        if not _runs_unmocked(workflow, step) and (step.id in own or step.type not in DELAY_TYPES)
+    }
+
+
+def _mismatches(plan: Plan, sample: Sample) -> Iterator[ValidationIssue]:
+    workflow, loops = plan.definition, enclosing_loops_by_step(plan)
+    steps = {step.id: step for step in workflow.steps}
+    ports: dict[str, set[str | None]] = {}
+    for edge in workflow.edges:
+        ports.setdefault(edge.source, set()).add(edge.handle)
+    for name, entry in sample.results.items():
+        if name not in steps:
+            hint = suggestion_suffix(name, steps) or "; name one by its `id`"
+            yield ValidationIssue(f"results.{name[:200]}", f"the workflow has no such step{hint}")
+            continue
+        step = steps[name]
+        kind = "" if python_name(step, workflow.level) else step.type
+        if kind in _SHARED_STATE_TYPES or (kind in _CONTROL_FLOW_TYPES and workflow.level == 2):
+            text = f"a {kind} step always runs, as others depend on how it does; give results of those others"
+            yield ValidationIssue(f"results.{name}", text)
+        else:
+            mocked = MockedStep(name, kind, step.raw or {}, loops[name], frozenset(ports.get(name, ())))
+            yield from entry_problems(mocked, entry)
+
+
+def _runs_unmocked(workflow: Definition, step: Step) -> bool:
+    """By its type. A policy can only say that a Python step does more than that."""
+    kind = workflow.type_of(step)
+    if kind is None:
+        return False
+    if not python_name(step, workflow.level):
+        return kind.effect == "pure" or (workflow.level == 2 and step.type in LOOPS)
+    declared_effect = step.policy.effect if step.policy is not None else None
+    connects = kind.parameters is not None and kind.parameters.connection
+    return kind.effect == "pure" and declared_effect in (None, "pure") and not connects
+
+
+def _real_step(workflow: Definition, step: Step) -> dict[str, Any]:
+    data: Any = None if step.raw is None else dict(step.raw)
+    policy = _instant_retry_policy(step)
+    if workflow.level == 2 and step.type == "retry":
+        data |= _NO_DELAY
+    elif workflow.level == 2 and step.type == "for_each":
+        data.pop("subject", None)
+    elif getattr(step.data, "secrets", None):
+        data = _map_templates(
+            data, lambda text: _without_secrets(text) if looks_like_template(text) else text
+        )
+    if step.policy is not None and python_name(step, workflow.level):  # its module may be on some nodes only
+        policy |= {name: getattr(step.policy, name) for name in ("queue", "labels", "timeout_s")}
+        policy |= to_policy_fields(step.policy.labels)
+    return {"id": step.id, "type": step.type, "data": data, "policy": policy or None}
+
+
+def _mock_step(workflow: Definition, step: Step, absent: frozenset[str]) -> dict[str, Any]:
+    own, kind = python_name(step, workflow.level), workflow.type_of(step)
+    data: dict[str, Any] = {"type": own or step.type}
+    if own or kind is None:
+        data |= {"own": True, "absent": kind is None or own in absent}
+    if workflow.level == 2:
+        fields = {name: value for name, value in (step.raw or {}).items() if name != "label"}
+        if own and kind is not None and (schema := schema_with_code(kind, step.type)):
+            fields = with_code_quoted(schema, fields)
+        elif not own:
+            kinds = {field.name: field.kind for field in SHAPES[step.type].fields}
+            fields = {
+                name: value
+                for name, value in fields.items()
+                if value is not None and kinds.get(name) not in ("expression", "cases")
+            }
+        data["fields"] = _map_templates(fields, _without_secrets)
+    elif step.type == "delay":
+        data["fields"] = {"duration": (step.data or {}).get("duration") or ""}
+    is_approval = step.type == "approval" and not own
+    policy = _instant_retry_policy(step) or None
+    return {
+        "id": step.id,
+        "type": SAMPLED_APPROVAL if is_approval else SAMPLED,
+        "data": data,
+        "policy": policy,
+    }
+
+
+def _instant_retry_policy(step: Step) -> dict[str, Any]:
+    """As its policy has them, without the time between."""
+    retry = step.policy.retry if step.policy is not None else None
+    if retry is None:
+        return {}
+    again = {"max_attempts": retry.max_attempts, "non_retryable": list(retry.non_retryable)}
+    return {"retry": again | {"initial_interval_s": 0, "max_interval_s": 0}}
+
+
+def _quote_possible_code(node: Any, absent: Mapping[str, StepType]) -> Any:
+    """Nobody knows which fields of such a step are Code; but what looks like a template is none."""
+    data = node.get("data") if isinstance(node, dict) else None
+    if not isinstance(data, dict):
+        return node
+    name = data.get("step") if node.get("type") == "task" else node.get("type")
+    if type(name) is not str or name not in absent:
+        return node
+
+    def quoted(text: str) -> Any:
+        return text if looks_like_template(text) else with_code_quoted({"x-code": True}, text)
+
+    return {**node, "data": _map_templates(data, quoted)}
+
+
+def _without_secrets(text: str) -> str:
+    """A text with templates, in which those that read a secret give three stars."""
+    pieces, end = [], 0
+    for start, stop in expression_spans(text):
+        if compile_expression(text[start:stop].strip()).secrets:
+            pieces += [text[end:start], '"***"']
+            end = stop
+    return "".join([*pieces, text[end:]])
+
+
+def _map_templates(data: Any, change: Callable[[str], Any]) -> Any:
+    if isinstance(data, dict):
+        return {name: _map_templates(each, change) for name, each in data.items()}
+    if isinstance(data, list):
+        return [_map_templates(each, change) for each in data]
+    return change(data) if type(data) is str and "{{" in data else data

@@ -1,0 +1,62 @@
+"""Which steps change something outside their execution, and what, in a sentence for whoever has to allow it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.features.editor.test_runs.planning.editor_workflow import EditorWorkflow
+from node.features.editor.test_runs.planning.preview import PreviewError, evaluate_field
+from node.features.editor.test_runs.planning.value_resolver import StepValueResolver
+from node.language.v2.expressions.templates import to_template_text
+from node.language.v2.steps.http import READ_METHODS, method_of
+
+_FIELD_CHARS_MAX: Final = 300
+
+
+def may_write(workflow: EditorWorkflow, step_id: str) -> bool:
+    """By its effect class; what is computed when the step runs may be anything. A policy that lets a write be repeated
+    after a crash does not let it be sent unasked."""
+    step = workflow.steps[step_id]
+    if workflow.level == 2 and step.type in ("sub_workflow", "cache"):
+        return step.type == "sub_workflow" or step.data.get("cache_op") != "get"
+    kind = workflow.built_in(step_id)
+    effect = (
+        kind.effect
+        if kind is not None
+        else workflow.custom_effects.get(workflow.python_step(step_id), "write")
+    )
+    if workflow.level == 2 and step.type == "http":
+        effect = "read" if method_of(step.data) in READ_METHODS else "write"
+    policy = workflow.field(step.node, "policy")
+    declared_effect = policy.get("effect") if isinstance(policy, dict) and effect != "wait" else None
+    return "write" in (declared_effect, effect)
+
+
+def describe_write(resolver: StepValueResolver, step_id: str) -> str:
+    """With the values that are known; where they are not, with the text of the field."""
+    workflow, step = resolver.workflow, resolver.workflow.steps[step_id]
+
+    def field_text(field: str) -> str:
+        try:
+            text = to_template_text(evaluate_field(resolver, step_id, field))
+        except (PreviewError, ValueError):
+            text = str(step.data.get(field))
+        return text if len(text) <= _FIELD_CHARS_MAX else text[:_FIELD_CHARS_MAX] + "…"
+
+    own = workflow.described.get(workflow.python_step(step_id))
+    if own is not None and own.package:
+        where = f" on {field_text('connection')}" if step.data.get("connection") else ""
+        return f"runs {own.name}{where}, which may write"
+    if workflow.python_step(step_id):
+        return f"runs the Python step {workflow.python_step(step_id)}, which may write"
+    if workflow.level == 1:
+        return "writes, as its policy says"
+    if step.type == "http":
+        method = field_text("method") if step.data.get("method") else method_of(step.data)
+        client = f" of the client {field_text('client')}" if step.data.get("client") else ""
+        return f"sends {method} {field_text('url')}{client}"
+    if step.type == "sub_workflow":
+        return f"starts the workflow {field_text('workflow_id')}"
+    if step.type == "cache":
+        return f"changes the key {field_text('cache_key')} of the cache, which all executions share"
+    return "writes, as its policy says"

@@ -1,0 +1,72 @@
+"""Long values made short enough to be shown. What is left keeps its shape: paths into it are paths into the whole."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final
+
+from node.language.values import Bytes, MapSlice, SliceMap, StringSlice, Value
+
+shown_chars_max: Final = 2000
+shown_elements_max: Final = 100
+shown_fields_max: Final = 500
+shown_file_bytes_max: Final = 48 * 1024
+shown_depth_max: Final = 40
+_PART_CHARS: Final = 20  # what a number or a pair of brackets counts as
+
+
+class ValueTruncator:
+    """For the values of one answer. `is_cut`: something of them was left out."""
+
+    def __init__(self) -> None:
+        self.is_truncated = False
+        self._chars_left = 0
+
+    def truncate(self, value: Value, chars_max: int) -> Value:
+        """About so many characters of it."""
+        self._chars_left = chars_max
+        return self._truncate(value, 0)
+
+    def _truncate(self, value: Value, depth: int) -> Value:
+        self._chars_left -= _PART_CHARS
+        if type(value) in (MapSlice, SliceMap, StringSlice):
+            value = value.items
+        if type(value) is str:
+            return self._text(value, self._chars_left if depth == 0 else shown_chars_max)
+        if type(value) is Bytes:
+            return self._file(value)
+        if type(value) is list:
+            return [
+                self._truncate(item, depth + 1)
+                for item in self._take_within_budget(value, shown_elements_max, depth)
+            ]
+        if type(value) is dict:
+            keys = self._take_within_budget(value, shown_fields_max, depth)
+            return {self._text(key, shown_chars_max): self._truncate(value[key], depth + 1) for key in keys}
+        return value
+
+    def _take_within_budget(self, parts: list[Value] | dict[str, Value], limit: int, depth: int) -> Value:
+        """Fields go on a little when elements have ended: they are what people look for."""
+        overdrawn = -shown_fields_max * _PART_CHARS if type(parts) is dict else 0
+        count = 0
+        for part in islice(parts, limit if depth < shown_depth_max else 0):
+            if self._chars_left <= overdrawn:
+                break
+            count += 1
+            yield part
+        self.is_truncated = self.is_truncated or count < len(parts)
+
+    def _text(self, text: str, limit: int) -> str:
+        limit = max(min(limit, self._chars_left), 100)
+        self._chars_left -= min(len(text), limit)
+        if len(text) <= limit:
+            return text
+        self.is_truncated = True
+        return text[:limit] + "…"
+
+    def _file(self, file: Bytes) -> Value:
+        if len(file.data) <= min(shown_file_bytes_max, self._chars_left):
+            self._chars_left -= len(file.data)
+            return file
+        self.is_truncated = True
+        return {"name": file.name, "type": file.type, "size": float(len(file.data))}

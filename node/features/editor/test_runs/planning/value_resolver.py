@@ -1,0 +1,445 @@
+"""Which value each step of a drawing has: the pinned one, else that of a run, else one computed on the spot.
+
+Only built-in steps that do nothing outside are computed, by the engine's own functions. Beside its value a step is
+known to be reached, known to be passed by, or neither. One that is passed by still gets a value, as if its branch
+were taken: whoever works on that branch wants to see it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Final
+
+from node.features.editor.test_runs.planning.context import (
+    ComputeBudgetExceeded,
+    EdgeInput,
+    MissingValues,
+    ResolutionContext,
+    ResolvedInputs,
+    ResolvedValue,
+)
+from node.features.editor.test_runs.planning.editor_workflow import SAMPLES, EditorEdge, reachable_from
+from node.features.editor.test_runs.planning.mock_services import preview_reminder, preview_services
+from node.features.editor.test_runs.planning.recorded_runs import Path, RecordedRun, has_payload_ref
+from node.features.editor.test_runs.planning.step_reads import StepReads
+from node.language.definition import LoadError, ValidationIssue
+from node.language.errors import WorkflowError
+from node.language.mocks.provided_results import missing_item_message
+from node.language.mocks.sample_steps import SAMPLE_ID
+from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
+from node.language.v2.plan import ERROR_PORT
+from node.language.v2.steps.control import caught_error, error_value
+from node.language.values import Value, with_floats
+
+steps_computed_max: Final = 5000
+"""For one question, each round of a loop counted: a tenth of a second for usual steps."""
+NO_VALUE: Final[Any] = object()
+_ONLY_WAIT: Final = frozenset({"delay", "rate_limiter", "throttle", "for_each", "while_loop"})
+_ALL_INPUTS: Final = frozenset({"operation", "text_operation", "join", "parallel", "zip", "transform"})
+_TOO_MUCH: Final = "it is too much work to be computed beside the editor; try it, or pin a value"
+_TOO_BIG: Final = "its value is too big to be computed with beside the editor; try the step"
+
+
+@dataclass
+class _SharedState:
+    """Of all scopes of one question."""
+
+    context: ResolutionContext
+    computed: int = 0
+    payload_ref_cache: dict[int, tuple[Value, bool]] = field(default_factory=dict)
+
+    @cached_property
+    def inputs(self) -> dict[str, Value]:
+        workflow = self.context.workflow
+        if self.context.bound_inputs is not None:
+            return self.context.bound_inputs
+        found = workflow.defaults | next((run.inputs for run in self.context.runs if run.inputs), {})
+        try:
+            found = found if workflow.level == 2 else with_floats(found)
+        except OverflowError as error:
+            raise LoadError(f"inputs: {error}", [ValidationIssue("inputs", str(error))]) from None
+        found |= workflow.value_of(dict(workflow.samples("inputs")), f"{SAMPLES}.inputs")
+        return found | workflow.value_of(dict(self.context.inputs or {}), "inputs")  # type: ignore[no-any-return]
+
+    def has_payload_ref(self, value: Value) -> bool:
+        if id(value) not in self.payload_ref_cache:
+            self.payload_ref_cache[id(value)] = (value, value is not NO_VALUE and has_payload_ref(value))
+        return self.payload_ref_cache[id(value)][1]
+
+
+class StepValueResolver:
+    """The steps outside all loops, or those of one body for one item."""
+
+    def __init__(
+        self,
+        context: ResolutionContext,
+        *,
+        _outer: StepValueResolver | None = None,
+        _loop: str = "",
+        _index: int = 0,
+    ) -> None:
+        self.context = context
+        self.workflow = context.workflow
+        self.outer = _outer
+        self.loop = _loop
+        self.path: Path = (*_outer.path, _index) if _outer is not None else ()
+        self.item = ResolvedValue(NO_VALUE, True)
+        self._shared: _SharedState = _outer._shared if _outer is not None else _SharedState(context)
+        self._outcomes: dict[str, ResolvedValue] = {}
+        self._in_progress: set[str] = set()
+
+    @property
+    def inputs(self) -> dict[str, Value]:
+        """Those of the execution."""
+        return self._shared.inputs
+
+    @cached_property
+    def services(self) -> Services:
+        """A clock, and samples in the place of secrets and links."""
+        return preview_services(self.context.now)
+
+    def scope_for(self, step_id: str) -> StepValueResolver:
+        """The scope in which a step stands, for the items that were asked for."""
+        resolver = self
+        for depth, loop in enumerate(self.workflow.enclosing_loops(step_id)):
+            index = self.context.item[depth] if depth < len(self.context.item) else 0
+            resolver = resolver._body(loop, index, resolver._item_of(loop, index))
+        return resolver
+
+    def _body(self, loop: str, index: int, item: ResolvedValue) -> StepValueResolver:
+        body = StepValueResolver(self.context, _outer=self, _loop=loop, _index=index)
+        body.item = item
+        return body
+
+    def prefetch(self, ids: Iterable[str]) -> None:
+        """These will be asked for: what runs have of them is fetched together."""
+        left = [each for each in ids if not self.workflow.is_pinned(each)]
+        for run in self.context.runs:
+            run.prefetch([each for each in left if run.has_real_result(each)])
+            left = [each for each in left if not run.has_real_result(each)]
+
+    # --- outcomes
+
+    def resolve(self, step_id: str) -> ResolvedValue:
+        """Of a step of this scope, or of one around it."""
+        if self.workflow.scope[step_id] != self.loop:
+            if self.outer is not None:
+                return self.outer.resolve(step_id)
+            return ResolvedValue(NO_VALUE, None, {step_id: "it stands in the body of another loop"})
+        if step_id in self._in_progress:
+            return ResolvedValue(NO_VALUE, None, {step_id: "it waits for its own result: it is on a cycle"})
+        waiting = [step_id]  # no recursion: a chain may have thousands of steps
+        while waiting:
+            last = waiting[-1]
+            if last not in self._outcomes and last not in self._in_progress:
+                self._in_progress.add(last)
+                waiting += [each for each in self._prerequisites(last) if each not in self._in_progress]
+                continue
+            if last not in self._outcomes:
+                self._outcomes[last] = self._resolve_uncached(last)
+                self._in_progress.discard(last)
+            waiting.pop()
+        return self._outcomes[step_id]
+
+    def _prerequisites(self, step_id: str) -> list[str]:
+        workflow = self.workflow
+        if self._recorded_by(step_id) is not None:
+            return []
+        is_computed = not workflow.is_pinned(step_id) and self._is_computable(step_id)
+        needs = (
+            workflow.dependencies(step_id)
+            if is_computed
+            else [incident_edge.source for incident_edge in workflow.incoming[step_id]]
+        )
+        return [each for each in needs if workflow.scope[each] == self.loop]
+
+    def _recorded_by(self, step_id: str) -> RecordedRun | None:
+        for run in self.context.runs:
+            if (
+                run.in_loops.get(step_id, (None,))[0] == self.path
+                if self.loop
+                else run.has_real_result(step_id)
+            ):
+                return run
+        return None
+
+    def _is_computable(self, step_id: str) -> bool:
+        kind = self.workflow.built_in(step_id)
+        return kind is not None and (kind.effect == "pure" or kind.name in _ONLY_WAIT)
+
+    def _resolve_uncached(self, step_id: str) -> ResolvedValue:
+        run = self._recorded_by(step_id)
+        if self.workflow.is_pinned(step_id):
+            return ResolvedValue(
+                self.workflow.pinned(step_id), run is not None or self.resolve_inputs(step_id).is_reached
+            )
+        if run is not None:
+            return ResolvedValue(
+                run.in_loops[step_id][1] if self.loop else run.result(step_id), True, {}, True
+            )
+        step_inputs = self.resolve_inputs(step_id)
+        if not self._is_computable(step_id):
+            return ResolvedValue(
+                NO_VALUE, step_inputs.is_reached, {step_id: "it has no result yet; try it, or pin one"}
+            )
+        return self._compute(step_id, step_inputs, self._run)
+
+    def _compute(
+        self, step_id: str, step_inputs: ResolvedInputs, run: Callable[[Step, list[Value], RunState], Value]
+    ) -> ResolvedValue:
+        step = self.workflow.load_step(step_id)
+        if isinstance(step, LoadError):
+            return ResolvedValue(
+                NO_VALUE, step_inputs.is_reached, {step_id: f"it has a fault: {step.problems[0].message}"}
+            )
+        state, missing = self.state_for(step_id, self.workflow.uses(step_id), step_inputs)
+        if missing:
+            return ResolvedValue(NO_VALUE, step_inputs.is_reached, missing)
+        try:
+            return ResolvedValue(run(step, step_inputs.inputs, state), step_inputs.is_reached)
+        except _ValueMissing as missing_error:
+            return ResolvedValue(NO_VALUE, step_inputs.is_reached, missing_error.missing)
+        except StepFailed as error:
+            if not self._is_handled(step_id):
+                return ResolvedValue(NO_VALUE, step_inputs.is_reached, {step_id: f"it fails: {error.text}"})
+            failure = error_value(step_id, code=error.code, message=error.text, type=error.type, attempts=1)
+            return ResolvedValue(failure, step_inputs.is_reached)
+
+    def _is_handled(self, step_id: str) -> bool:
+        workflow = self.workflow
+        has_port = workflow.level == 2 and any(
+            incident_edge.handle == ERROR_PORT for incident_edge in workflow.outgoing[step_id]
+        )
+        guards = reachable_from(workflow.guards_of(step_id), workflow.guards_of)
+        return has_port or any(workflow.steps[each].type == "try_catch" for each in guards)
+
+    # --- running a step here
+
+    def _count(self, step_id: str) -> None:
+        self._shared.computed += 1
+        if self._shared.computed > steps_computed_max:
+            raise _ValueMissing({step_id: _TOO_MUCH})
+
+    def _call(self, function: Callable[..., Any], step: Step, inputs: list[Value], state: RunState) -> Any:
+        """Raises StepFailed, _Lacking."""
+        self._count(step.id)
+        try:
+            with self.context.bounded():
+                found = function(step, inputs, state, self.services)
+                return _run_without_waiting(found) if isinstance(found, Coroutine) else found
+        except (ComputeBudgetExceeded, MemoryError, RecursionError):
+            raise _ValueMissing({step.id: _TOO_MUCH}) from None
+        except StepFailed:
+            raise
+        except (WorkflowError, ArithmeticError, LookupError, TypeError, ValueError) as error:
+            raise _ValueMissing({step.id: f"it fails: {error}"}) from None
+
+    def _type_of(self, step: Step) -> StepType:
+        kind = self.workflow.built_in(step.id)
+        assert kind is not None
+        if step.data is None and kind.needs_data:
+            raise _ValueMissing({step.id: "it has no data"})
+        return kind
+
+    def _run(self, step: Step, inputs: list[Value], state: RunState) -> Value:
+        kind = self._type_of(step)
+        if not self.workflow.is_loop(step.id):
+            return self._call(kind.run, step, inputs, state)
+        assert kind.wait is not None
+        value = self._call(kind.wait, step, inputs, state) or self._call(kind.run, step, inputs, state)
+        while type(value) is Suspend:
+            results = [self._run_iteration(step.id, *each) for each in enumerate(value.data["items"])]
+            state.resumed = [value.data["carry"], results, 0.0, None]
+            value = self._call(kind.run, step, inputs, state)
+        return value
+
+    def _run_iteration(self, loop: str, index: int, item: Value) -> Value:
+        """What the body gives for one item. Raises _Lacking."""
+        self._count(loop)
+        workflow, body = self.workflow, self._body(loop, index, ResolvedValue(item, True))
+        inside = [each for each in workflow.body_of(loop) if workflow.scope[each] == loop]
+        named = {name for each in workflow.body_of(loop) for name in workflow.references(each)}
+        ends = [each for each in inside if all(map(workflow.is_entry, workflow.outgoing[each]))]
+        for end in sorted(ends, key=named.__contains__):
+            found = body.resolve(end)
+            if found.is_reached is not False:
+                if found.missing:
+                    raise _ValueMissing({loop: "it has no result yet; try it, or pin one"})
+                return found.value
+        return None
+
+    def _item_of(self, loop: str, index: int) -> ResolvedValue:
+        step_inputs = self.resolve_inputs(loop)
+        if not self.workflow.is_loop(loop):
+            return ResolvedValue(preview_reminder(self.workflow, loop, index), step_inputs.is_reached)
+
+        def run(step: Step, inputs: list[Value], state: RunState) -> Value:
+            if step.type == "while_loop":
+                item = inputs[0] if inputs else None
+                for _ in range(index):
+                    item = self._run_iteration(loop, 0, item)
+                return item
+            wait = self._type_of(step).wait
+            assert wait is not None
+            try:
+                spawn = self._call(wait, step, inputs, state)
+            except StepFailed as error:
+                raise _ValueMissing({loop: f"it fails: {error.text}"}) from None
+            items = spawn.data["items"] if spawn is not None else []
+            if index >= len(items):
+                raise _ValueMissing({loop: missing_item_message(index, len(items))})
+            return items[index]
+
+        return self._compute(loop, step_inputs, run)
+
+    # --- what a step gets
+
+    def resolve_inputs(self, step_id: str) -> ResolvedInputs:
+        """By the edges that are live; where none is, by those that might be; else as if they were."""
+        workflow, incoming = self.workflow, self.workflow.incoming[step_id]
+        if not incoming:
+            return ResolvedInputs([], True, {})
+        sources = [
+            self.item if workflow.is_entry(incident_edge) else self.resolve(incident_edge.source)
+            for incident_edge in incoming
+        ]
+        edges = [
+            (incident_edge, source, self._is_live(incident_edge, source))
+            for incident_edge, source in zip(incoming, sources, strict=True)
+        ]
+        lives = {is_live for _, _, is_live in edges}
+        is_reached = True if True in lives else None if None in lives else False
+        if workflow.level == 1:  # every source that ran counts, whichever port it took
+            edges = [(incident_edge, source, source.is_reached) for incident_edge, source, _ in edges]
+        taken = [edge for edge in edges if edge[2] or (edge[2] is None and not edge[1].missing)]
+        taken = taken or [edge for edge in edges if edge[2] is None]
+        takes_all = workflow.steps[step_id].type in _ALL_INPUTS or bool(workflow.python_step(step_id))
+        feeds = [self._edge_input(incident_edge, source) for incident_edge, source, _ in taken or edges]
+        if not taken and not takes_all:
+            feeds.sort(key=lambda feed: bool(feed[1]))
+        missing = {name: why for _, found in feeds[: None if takes_all else 1] for name, why in found.items()}
+        return ResolvedInputs(
+            [] if missing else [feed for feed, found in feeds if not found], is_reached, missing
+        )
+
+    def _is_live(self, incident_edge: EditorEdge, source: ResolvedValue) -> bool | None:
+        if source.is_reached is False or self.workflow.is_entry(incident_edge):
+            return source.is_reached
+        if not source.missing and not self._shared.has_payload_ref(source.value):
+            return source.is_reached if self.workflow.is_live(incident_edge, source.value) else False
+        if incident_edge.handle == ERROR_PORT and self.workflow.level == 2:
+            return False
+        return source.is_reached if incident_edge.handle is None else None
+
+    def _edge_input(
+        self, incident_edge: EditorEdge, source: ResolvedValue
+    ) -> tuple[EdgeInput, MissingValues]:
+        workflow, name = self.workflow, incident_edge.source
+        if workflow.is_entry(incident_edge):
+            return EdgeInput(name, source.value, is_result=False), source.missing
+        has_failed = workflow.level == 2 and is_failure(name, source.value)
+        if workflow.level == 2 and incident_edge.handle == ERROR_PORT and not has_failed:
+            example = error_value(name, code="failed", message="an example of a failure", type="", attempts=1)
+            return EdgeInput(name, example, is_result=False), {}
+        if has_failed and not workflow.is_live(incident_edge, source.value):
+            return EdgeInput(name, NO_VALUE), {name: "it has failed; try it, or pin a result"}
+        return EdgeInput(name, source.value), source.missing
+
+    def state_for(
+        self, step_id: str, uses: StepReads, step_inputs: ResolvedInputs, *, is_for_test_run: bool = False
+    ) -> tuple[RunState, dict[str, str]]:
+        """What a step that reads so much finds when it runs, and what of that lacks. `is_for_trial`: values that are
+        too big for here will do."""
+        workflow, runs = self.workflow, self.context.runs
+        state, missing = (
+            RunState(runs[0].id if runs else SAMPLE_ID),
+            dict(step_inputs.missing if uses.input else {}),
+        )
+        read = {feed.source: feed.value for feed in step_inputs.feeds if uses.input}
+        for name in sorted(uses.steps):
+            found = None if workflow.visibility_problem(step_id, name) else self.resolve(name)
+            if found is not None and (found.is_reached is not False or step_inputs.is_reached is False):
+                missing |= found.missing
+                if not found.missing:
+                    state.results[name] = read[name] = found.value
+        if uses.inputs:
+            state.inputs = self.inputs
+            for name, value in self.inputs.items():
+                state.set_context(name, value, constant=True)
+            for name in sorted(uses.input_names):
+                if name in self.inputs:
+                    read[f"inputs.{name}"] = self.inputs[name]
+                elif name in workflow.declared_inputs and workflow.declared_inputs[name].required:
+                    missing[f"inputs.{name}"] = "this input has no value yet; pin one"
+        state.loop = self.loop_frame()
+        if uses.item and self.loop:
+            missing |= self.item.missing
+            read[self.loop] = self.item.value
+        if uses.state:
+            missing |= self._replay(workflow.state_before(step_id), state)
+        if not is_for_test_run:
+            missing |= {name: _TOO_BIG for name, value in read.items() if self._shared.has_payload_ref(value)}
+        return state, missing
+
+    def loop_frame(self) -> dict[str, Value] | None:
+        """`loop` of expressions; an item that lacks is null."""
+        if self.outer is None:
+            return None
+        item = None if self.item.missing else self.item.value
+        index = self.workflow.index_in(self.loop, self.path[-1])
+        return {"item": item, "index": index, "outer": self.outer.loop_frame()}
+
+    def _replay(self, ids: Sequence[str], state: RunState) -> MissingValues:
+        """Run the steps that share state, as far as they were reached."""
+        for step_id in ids:
+            found, step = self.resolve(step_id), self.workflow.load_step(step_id)
+            if found.is_reached is False:
+                continue
+            if found.missing or isinstance(step, LoadError):
+                return found.missing or {step_id: "it has a fault"}
+            step_inputs = self.root.resolve_inputs(step_id)
+            uses = self.workflow.uses(step_id)._replace(state=False)
+            if step.type == "variable" and type(found.value) is dict and "value" in found.value:
+                step_inputs = ResolvedInputs(
+                    [EdgeInput(step_id, found.value["value"])], True, {}
+                )  # also where its input is not known
+            own, missing = self.root.state_for(step_id, uses, step_inputs)
+            if missing:
+                return missing
+            seen, state.results = state.results, own.results
+            state.inputs = state.inputs or own.inputs
+            try:
+                self._run(step, step_inputs.inputs, state)
+            except _ValueMissing as missing_error:
+                return missing_error.missing
+            except StepFailed as error:
+                return {step_id: f"it fails: {error.text}"}
+            finally:
+                state.results = seen
+        return {}
+
+    @property
+    def root(self) -> StepValueResolver:
+        """The scope outside all loops."""
+        return self if self.outer is None else self.outer.root
+
+
+def is_failure(step_id: str, value: Value) -> bool:
+    """Whether a step's result is its failure, which an error port or a guard has taken."""
+    return caught_error(value) is not None and value["failed_step"] == step_id
+
+
+class _ValueMissing(Exception):
+    def __init__(self, missing: MissingValues) -> None:
+        self.missing = missing
+
+
+def _run_without_waiting(work: Coroutine[Any, Any, Value]) -> Value:
+    try:
+        work.send(None)
+    except StopIteration as stop:
+        return stop.value
+    work.close()
+    raise ComputeBudgetExceeded

@@ -1,0 +1,140 @@
+"""Starting a trial on a sample for a call of the API, and its verdict as the API answers it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.api.ids import new_execution_id
+from node.api.openapi.schema import ANY, TEXT, Json, object_of
+from node.api.responses.render import value_json
+from node.api.responses.replies import Reply, as_json
+from node.api.server import Call
+from node.authorization.permissions import Permission
+from node.caller import acting_as, current_caller
+from node.cluster.background import BackgroundService
+from node.cluster.payloads.offload import offload_if_large
+from node.coordinator.engine import FULL_TEST_RUN, TERMINAL, TEST_RUN_TAG, StartRequest
+from node.coordinator.state.feature_levels import TEMPLATES_LEVEL
+from node.errors import AgreementNeeded, Conflict, NotFound, ThaiyyalError
+from node.features.editor.test_runs.sample_runs.queries import GetVerdict
+from node.telemetry.trace_ids import current_trace
+
+SAMPLE_TAG: Final = "sample"
+"""Beside TRIAL_TAG: what the sample is called, or `-`."""
+
+_FLAG: Final[Json] = {"type": "boolean"}
+_NUMBERS: Final[Json] = {"type": "array", "items": {"type": "integer"}}
+_TEXTS: Final[Json] = {"type": "array", "items": TEXT}
+_ERROR: Final[Json] = {"type": ["object", "null"], "description": "`code`, `message`, `node` and `place`."}
+_STEP: Final = object_of(
+    {
+        "id": TEXT,
+        "path": {**_NUMBERS, "description": "The rounds of the loops around it."},
+        "status": TEXT,
+        "value": ANY,
+        "error": _ERROR,
+        "attempts": {"type": "integer"},
+        "ports": {**_TEXTS, "description": "By which an edge was taken."},
+        "sampled": {**_FLAG, "description": "The sample has answered for it."},
+        "cut": {**_FLAG, "description": "Its value is too big, and left out."},
+    }
+)
+_DIFFERENCE: Final = object_of({"place": TEXT, "message": TEXT, "expected": ANY, "found": ANY})
+VERDICT_FIELDS: Final[dict[str, Json]] = {
+    "id": TEXT,
+    "status": {**TEXT, "description": "Of the execution. Before its end nothing else is known."},
+    "passed": {**_FLAG, "description": "It has ended as the sample expects."},
+    "final_output": ANY,
+    "error": _ERROR,
+    "differences": {"type": "array", "items": _DIFFERENCE},
+    "steps": {"type": "array", "items": _STEP, "description": "Those that ran, each after what it needs."},
+    "steps_total": {"type": "integer"},
+    "edges": {**_NUMBERS, "description": "The places in the workflow's `edges` of those that were taken."},
+    "unused": {**_TEXTS, "description": "Steps with a result in the sample that were not reached."},
+}
+"""Of the OpenAPI document."""
+
+
+class SampleRunBuilder(BackgroundService):
+    """Whoever reads workflows and samples away from the node's event loop."""
+
+    async def on_sample(self, call: Call, workflow: bytes, sample: bytes) -> tuple[bytes, bytes]:
+        """(the definition of the trial, its encoded inputs). Raises ApiError for what is wrong with the two."""
+        raise NotImplementedError
+
+
+async def start_sample_run(
+    call: Call, workflow: bytes, sample: bytes, *, wait_s: float, name: str = "", key: str | None = None
+) -> dict[str, Any]:
+    """Start it, as a workflow that the caller sends along; and its verdict, as `verdict_of` gives it.
+
+    `workflow` and `sample` are JSON. `name`: of the sample, for lists. `key`: an idempotency key."""
+    approval_needed: AgreementNeeded | None = None
+    try:
+        await call.check_inline_workflow()
+    except AgreementNeeded as error:
+        approval_needed = error  # nobody is asked to agree to what would be refused
+    if call.node.level() < TEMPLATES_LEVEL:
+        raise Conflict(
+            f"a trial on a sample needs feature level {TEMPLATES_LEVEL} of the cluster: "
+            "upgrade the nodes that `status` names first; `run --samples FILE --local` needs no node"
+        )
+    definition, inputs = await call.node.service(SampleRunBuilder).on_sample(call, workflow, sample)
+    if approval_needed is not None:
+        raise approval_needed
+    request = StartRequest(
+        execution_id=new_execution_id(),
+        workflow=definition,
+        inputs=inputs,
+        tags={TEST_RUN_TAG: FULL_TEST_RUN, SAMPLE_TAG: name or "-"},
+        idempotency_key=key,
+        by=call.caller,
+        tenant=call.caller.tenant,
+        trace=current_trace.get(),
+        is_literal=True,
+    )
+    [started] = await call.node.engine.start([request], wait_s=0.0)
+    if isinstance(started, ThaiyyalError):
+        raise started
+    if call.caller.carries:  # whoever has agreed to the call need not be allowed to read
+        return _pending_verdict(started.id, started.status)
+    return await wait_for_verdict(call, started.id, wait_s=wait_s)
+
+
+async def wait_for_verdict(call: Call, execution_id: str, *, wait_s: float) -> dict[str, Any]:
+    """VERDICT_FIELDS, as data for JSON: at the end of the trial, or of the wait. Raises NotFound, Forbidden."""
+    with with_read_permission(call):
+        view = await call.node.engine.get(execution_id, wait_s=wait_s)
+        if not {TEST_RUN_TAG, SAMPLE_TAG} <= view.tags.keys() or call.node.level() < TEMPLATES_LEVEL:
+            raise NotFound(f"execution {view.id} is no trial on a sample, and has no verdict")
+        if view.status not in TERMINAL:
+            return _pending_verdict(view.id, view.status)
+        encoded = (await call.call_leader(GetVerdict(view.id))).outcome
+    outcome: dict[str, Any] = await offload_if_large(
+        len(encoded), lambda: msgspec.json.decode(value_json(encoded))
+    )
+    return {"id": view.id, **outcome}
+
+
+def verdict_reply(verdict: dict[str, Any]) -> Reply:
+    """200 when the trial has ended, else 202."""
+    return Reply(as_json(verdict), status=200 if verdict["status"] in TERMINAL else 202)
+
+
+def _pending_verdict(execution_id: str, status: str) -> dict[str, Any]:
+    lists: dict[str, Any] = {name: [] for name in ("differences", "steps", "edges", "unused")}
+    nothing = {"passed": False, "final_output": None, "error": None, "steps_total": 0}
+    return {"id": execution_id, "status": "running" if status in TERMINAL else status} | nothing | lists
+
+
+@contextmanager
+def with_read_permission(call: Call) -> Iterator[None]:
+    """Whoever takes values of an execution reads it, whatever they go on to do."""
+    caller = current_caller() or call.caller
+    with acting_as(replace(caller, asks=Permission.READ.value) if caller.asks else caller):
+        yield

@@ -1,0 +1,76 @@
+"""A trial on a sample in this process: by the rules of a coordinator, without a node, a file or a connection."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import msgspec
+
+from node.coordinator.clock import SystemClock
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.inprocess import InProcessEngine
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.features.editor.test_runs.planning.editor_workflow import parse_workflow_json
+from node.features.editor.test_runs.planning.sample_definition import NO_TYPES, build_sample_run
+from node.features.editor.test_runs.planning.samples import read_sample
+from node.features.editor.test_runs.planning.verdicts import FinishedSampleRun, SampleVerdict, build_verdict
+from node.features.editor.test_runs.sample_runs.finished_run import read_finished_run
+from node.language import codec
+from node.language.definition import LoadError
+from node.language.loading import loader
+from node.language.messages import SegmentResult, Task
+from node.language.mocks.provided_results import PREFIX
+from node.language.mocks.sample_steps import SAMPLE, SAMPLE_ID
+from node.language.plan import Plan, compile_plan
+from node.language.runtime.executor import run_segment
+from node.language.steps.base import Services, StepType
+from node.language.steps.registry import LEVEL1
+
+sample_run_s_max: Final = 300.0
+"""Then it fails with `timeout`. It is looked at between steps."""
+
+
+def run_sample(
+    workflow: Mapping[str, Any] | str | bytes,
+    sample: Mapping[str, Any],
+    *,
+    step_types: Mapping[str, StepType] = NO_TYPES,
+    before_task: Callable[[Task], None] = lambda task: None,
+) -> SampleVerdict:
+    """Blocks, on an event loop of its own. `workflow`: JSON, or parsed. `step_types`: Python steps, of which the pure
+    ones run; `before_task` is called where they will. Raises LoadError for a workflow or a sample that is wrong."""
+    text = json.dumps(workflow) if isinstance(workflow, Mapping) else workflow
+    tree = parse_workflow_json(text.encode("utf-8", "replace") if isinstance(text, str) else text)
+    test_run = build_sample_run(tree, read_sample(sample), step_types)
+    plan = compile_plan(loader.load(test_run.definition, registry={**LEVEL1, **step_types}))
+    try:
+        inputs = codec.encode(test_run.inputs)
+    except codec.CodecError as error:
+        raise LoadError(f"the values of the sample cannot be passed on: {error}", code="too_large") from None
+    services = Services(now=lambda: datetime.now(UTC), step_types=step_types)
+    ended = asyncio.run(_run(plan, inputs, services, before_task))
+    return build_verdict(plan, test_run.inputs[PREFIX + SAMPLE], ended)
+
+
+async def _run(
+    plan: Plan, inputs: bytes, services: Services, before_task: Callable[[Task], None]
+) -> FinishedSampleRun:
+    results: dict[tuple[str, tuple[int, ...]], bytes] = {}
+
+    async def run_task(task: Task) -> SegmentResult:
+        before_task(task)
+        result = await run_segment(plan, task, services)
+        results.update({(plan.steps[at].id, task.path): value for at, value in result.outputs.items()})
+        return result
+
+    control = replace(plan, max_execution_time_s=sample_run_s_max).control()
+    compiled = CompiledDefinition(
+        plan.hash, plan.definition.canonical, control, msgspec.msgpack.encode(control), "", None
+    )
+    x = await InProcessEngine(compiled, run_task, SystemClock()).run(SAMPLE_ID, inputs)
+    return read_finished_run(view_of(x, control, nobody_runs, steps=True), results, codec.decode)

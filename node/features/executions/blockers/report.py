@@ -1,0 +1,82 @@
+"""Collects the blockers that one caller may see."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.authorization.evaluator import CLUSTER
+from node.authorization.permissions import Permission
+from node.caller import current_caller
+from node.coordinator.state.state import Execution
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+BLOCKERS_MAX: Final = 200
+"""Blockers in one response."""
+
+
+class Blocker(Struct, array_like=True):
+    """One cause that rejects or delays starts. `tenant` and `workflow` are empty if it is not limited to one."""
+
+    code: str
+    text: str
+    to_change: str
+    needs_action: bool
+    """False for a limit that clears automatically, or a deliberate pause that delays nothing."""
+    tenant: str = ""
+    workflow: str = ""
+    waiting: int = 0
+    execution_id: str = ""  # one of the executions that are affected
+
+
+class Blockers(Struct, array_like=True, frozen=True):
+    """The blockers, with those that need action first."""
+
+    blockers: list[Blocker]
+    is_truncated: bool
+
+
+class BlockerReport:
+    """Groups blockers by their cause, and applies the caller's permissions."""
+
+    def __init__(self, leader: Coordinator) -> None:
+        leader.authorizer.visibility_filter()  # Raises an error if the caller's login is too old.
+        caller = current_caller()
+        self._only_tenant = None if caller is None or caller.everywhere else caller.tenant
+        self._sees_workflow = leader.authorizer.cross_tenant_visibility_filter()
+        self.sees_cluster = leader.authorizer.may(Permission.CLUSTER, CLUSTER)
+        self.is_incomplete = False  # Some waiting steps were not examined.
+        self._found: dict[Hashable, Blocker] = {}
+        # Blockers are counted by `needs_action`, so that harmless ones cannot displace the others.
+        self._counts = {True: 0, False: 0}
+
+    def sees(self, tenant: str, workflow: str | None = None) -> bool:
+        """Return whether the caller may see the tenant, and the workflow if one is given."""
+        if self._only_tenant not in (None, tenant):
+            return False
+        return workflow is None or self._sees_workflow is None or self._sees_workflow(tenant, workflow)
+
+    def __contains__(self, cause: Hashable) -> bool:
+        return cause in self._found
+
+    def add(self, cause: Hashable, blocker: Blocker) -> None:
+        """Add a blocker, unless the report is full."""
+        self._counts[blocker.needs_action] += 1
+        if self._counts[blocker.needs_action] <= BLOCKERS_MAX:
+            self._found[cause] = blocker
+
+    def count(self, cause: Hashable, x: Execution, *, needs_action: bool = False) -> None:
+        """Count an execution that waits because of a blocker in the report."""
+        if (blocker := self._found.get(cause)) is not None:
+            blocker.waiting += 1
+            blocker.execution_id = blocker.execution_id or x.id
+            blocker.needs_action |= needs_action
+
+    def result(self) -> Blockers:
+        """Return the most important blockers."""
+        found = sorted(self._found.values(), key=lambda each: (not each.needs_action, -each.waiting))
+        return Blockers(found[:BLOCKERS_MAX], self.is_incomplete or sum(self._counts.values()) > BLOCKERS_MAX)

@@ -1,0 +1,454 @@
+"""/v1/executions/{id}/pause and its like: what people and programs do to one execution."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, get_args
+
+from msgspec import UNSET, Meta, Raw, Struct, UnsetType
+from msgspec.structs import asdict, replace
+
+from node.api.change_requests.body_classification import execution_field_classifier
+from node.api.ids import new_execution_id
+from node.api.openapi.schema import (
+    COUNT,
+    TEXT,
+    TIME,
+    TIME_OR_NULL,
+    UPDATE_PROBLEMS,
+    VALIDATED_UPDATE_PROBLEMS,
+    Json,
+    object_of,
+    ref,
+)
+from node.api.requests.bodies import (
+    AnyValue,
+    ClaimedBy,
+    InputsObject,
+    LoopPath,
+    OperationBody,
+    ReasonText,
+    ShortText,
+    WorkflowObject,
+    encode_json_value,
+    encode_raw_inputs,
+    encode_raw_json,
+    read_json_object,
+)
+from node.api.requests.idempotency import idempotency_key_of
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.render import execution_reply, time_or_null, time_text, write_object
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.api.shared.queries import SendSignal, SendSignalToStep
+from node.api.shared.step_refusals import StepRefusal, StepRefusalSource
+from node.authorization.permissions import Permission
+from node.authorization.step_schema import STEP_RESOURCE_TYPES
+from node.caller import DRY_RUN, acting_as
+from node.coordinator.engine import Status
+from node.coordinator.operations import (
+    ExecutionExplanation,
+    ForkOperation,
+    ForkPreview,
+    Operation,
+    PauseOperation,
+    ResumeOperation,
+    RetryOperation,
+    SkipOperation,
+    StepWaitReason,
+    TerminateOperation,
+)
+from node.coordinator.state.feature_levels import LEVEL_0_23, RECORDING_LEVEL
+from node.errors import Conflict, Problem, ThaiyyalError
+from node.features.executions.control.queries import (
+    CancelExecution,
+    ExplainExecution,
+    ForecastFork,
+    OperateOnExecution,
+)
+from node.language.v2.steps.approval_decisions import signal_chars_max
+from node.telemetry.trace_ids import current_trace
+
+TAG: Final = "executions"
+
+_NIL: Final = b"\xc0"
+_EMPTY: Final = b"\x80"
+
+
+class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions/{id}/cancel`."""
+
+    reason: ReasonText = ""
+
+
+class SignalBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions/{id}/signals/{name}`. Under a `key` the signal counts once, however often it is sent.
+    With `step`, and in a loop `path`, it is for that one alone, which has to wait for it. To decide an approval in
+    a loop, send `step` and `path`, or a `key`, so that a repeated request cannot decide the next round. With
+    `require_path`, such an approval refuses a signal without `path`, unless only its first round is waiting."""
+
+    payload: Annotated[Raw, Meta(description="Any JSON value; null without one.")] | UnsetType = UNSET
+    key: ShortText | None = None
+    step: ShortText | None = None
+    path: LoopPath = []
+    require_path: bool = False
+
+
+class SkipBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions/{id}/steps/{step}/skip`. `value` is taken as the step's result; `path`: its loop path."""
+
+    value: AnyValue | UnsetType = UNSET
+    path: LoopPath = []
+    reason: ReasonText = ""
+    by: ClaimedBy = ""
+    key: ShortText | None = None
+
+
+class ForkBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions/{id}/fork`: from the state after the event `at`, or from a step, in a loop with its `path`.
+    `inputs` replaces the inputs; `results` gives results, named like `discount[2]` in a loop. `workflow` or `version`
+    is another definition."""
+
+    from_step: ShortText | None = None
+    inputs: InputsObject | UnsetType = UNSET
+    results: (
+        Annotated[Raw, Meta(description="Results by step id.", extra_json_schema={"type": "object"})]
+        | UnsetType
+    ) = UNSET
+    reason: ReasonText = ""
+    by: ClaimedBy = ""
+    key: ShortText | None = None
+    at: Annotated[int, Meta(ge=1, le=2**31 - 1)] | None = None
+    path: LoopPath = []
+    workflow: WorkflowObject | UnsetType = UNSET
+    version: Annotated[int, Meta(ge=1, le=2**31 - 1)] | None = None
+    paused: bool = False
+    dry_run: bool = False
+
+
+_EXECUTION: Final = {200: "Execution", 202: "Execution"}
+
+
+def _operation_route(request: str, name: str, body: type[Struct] = OperationBody, value: str = "") -> Route:
+    """`value`: the field of the body that enters the execution."""
+    return Route(
+        request,
+        name,
+        Permission.OPERATE,
+        _EXECUTION,
+        body=body,
+        classify_body=execution_field_classifier(value) if value else None,
+        body_optional=True,
+        problems=UPDATE_PROBLEMS,
+        resource=CHECKED_ON_LOOKUP,
+        row="executions id",
+    )
+
+
+@_operation_route("POST /v1/executions/{id}/cancel", "cancelExecution", CancelBody)
+async def cancel(call: Call) -> AnyReply:
+    """Cancel; 202 when `cancelling` is durable, 200 when it has ended already."""
+    fields = await call.read(CancelBody)
+    view = await call.call_leader(CancelExecution(await execution_id_of(call), reason=fields.reason))
+    return execution_reply(view)
+
+
+@Route(
+    "GET /v1/executions/{id}/why",
+    "explainExecution",
+    Permission.READ,
+    {200: "Why"},
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def why(call: Call) -> AnyReply:
+    """Why each of its steps does not go on, and what would change it; and what its steps were refused."""
+    why = await call.call_leader(ExplainExecution(await execution_id_of(call)))
+    return Reply(as_json(_why_object(why) | {"refused": await _access_denials(call, why.execution_id)}))
+
+
+async def _access_denials(call: Call, execution_id: str) -> list[dict[str, Any]]:
+    """Each thing once for a step. The rest is told also where these cannot be had."""
+    try:
+        services = [
+            service for service in call.node.background.values() if isinstance(service, StepRefusalSource)
+        ]
+        found = await call.node.opening.texts(
+            [each for service in services for each in await service.refusals(execution_id)]
+        )
+    except ThaiyyalError:
+        return []
+    first: dict[tuple[str, str], StepRefusal] = {}
+    for each in found:
+        first.setdefault((each.step, each.text), each)
+    return [asdict(each) | {"time": time_text(each.time)} for each in first.values()]
+
+
+@_operation_route("POST /v1/executions/{id}/pause", "pauseExecution")
+async def pause(call: Call) -> AnyReply:
+    """Hand out nothing more of it; what runs goes on, timers and signals are taken; 202 when that is durable."""
+    fields = await call.read(OperationBody)
+    return await _operate(call, PauseOperation(fields.by, fields.reason), fields.key)
+
+
+@_operation_route("POST /v1/executions/{id}/resume", "resumeExecution")
+async def resume(call: Call) -> AnyReply:
+    """Go on with a paused execution; 202 when that is durable, 409 when it is not paused."""
+    fields = await call.read(OperationBody)
+    return await _operate(call, ResumeOperation(fields.by, fields.reason), fields.key)
+
+
+@Route(
+    "POST /v1/executions/{id}/terminate",
+    "terminateExecution",
+    Permission.OPERATE,
+    {200: "Execution"},
+    body=OperationBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="executions id",
+)
+async def terminate(call: Call) -> AnyReply:
+    """End the execution and the children that it waits for immediately. Interrupted writes are recorded as in doubt."""
+    fields = await call.read(OperationBody)
+    return await _operate(call, TerminateOperation(fields.by, fields.reason), fields.key)
+
+
+@_operation_route("POST /v1/executions/{id}/retry", "retryExecution")
+async def retry(call: Call) -> AnyReply:
+    """Continue a failed execution from its unfinished steps.
+
+    A write that is in doubt keeps its idempotency key, and a write that has succeeded is not sent again.
+    """
+    fields = await call.read(OperationBody)
+    return await _operate(call, RetryOperation(fields.by, fields.reason), fields.key)
+
+
+@_operation_route("POST /v1/executions/{id}/steps/{step}/skip", "skipStep", SkipBody, "value")
+async def skip(call: Call) -> AnyReply:
+    """Take a value as the result of a step that waits or has failed, and go on.
+
+    409 when the step runs, is done, or has not been reached.
+    """
+    fields = await call.read(SkipBody)
+    value = _NIL if fields.value is UNSET else encode_raw_json(bytes(fields.value), "value")
+    step = call.parameters["step"]
+    operation = SkipOperation(step, tuple(fields.path), value, fields.by, fields.reason)
+    return await _operate(call, operation, fields.key)
+
+
+@Route(
+    "POST /v1/executions/{id}/fork",
+    "forkExecution",
+    Permission.OPERATE,
+    {200: "ForkAnswer", 202: "Execution"},
+    body=ForkBody,
+    classify_body=execution_field_classifier("results"),
+    problems=tuple(sorted({*VALIDATED_UPDATE_PROBLEMS, 429})),
+    resource=CHECKED_ON_LOOKUP,
+    row="executions id",
+)
+async def fork(call: Call) -> AnyReply:
+    """Start an execution with the results that this one had at an event, or before a step; this one is kept.
+
+    A dry run answers 200 with what would be kept and run, and waits for nobody's agreement.
+    """
+    fields = await call.read(ForkBody)
+    _check_fork(fields)
+    inputs = None if fields.inputs is UNSET else encode_raw_inputs(bytes(fields.inputs), "inputs") or _EMPTY
+    results: dict[str, bytes] = {}
+    if fields.results is not UNSET:
+        given = read_json_object(bytes(fields.results), "results")
+        results = {name: encode_json_value(value, f"results.{name}") for name, value in given.items()}
+    operation = ForkOperation(
+        new_execution_id(),
+        fields.from_step or "",
+        inputs,
+        results,
+        fields.by,
+        fields.reason,
+        current_trace.get(),
+        at=fields.at,
+        path=tuple(fields.path),
+        workflow=None if fields.workflow is UNSET else bytes(fields.workflow),
+        version=fields.version,
+        is_paused=fields.paused,
+    )
+    if (operation.needs_recording_level or fields.dry_run) and call.node.level() < RECORDING_LEVEL:
+        raise Conflict(
+            f"a fork with `at`, `path`, `workflow`, `version`, `paused` or `dry_run` needs feature level "
+            f"{RECORDING_LEVEL} of the cluster: upgrade all nodes first"
+        )
+    key = idempotency_key_of(call, fields.key)
+    if fields.dry_run and call.caller.asks:
+        call.caller = replace(call.caller, agreed=(DRY_RUN,))
+    with acting_as(call.caller):
+        if operation.workflow is not None:
+            await call.check_inline_workflow()
+        id = await execution_id_of(call)
+        if fields.dry_run:
+            return Reply(as_json(_forecast_object(await call.call_leader(ForecastFork(id, operation)))))
+        return execution_reply(
+            await call.call_leader(OperateOnExecution(id, operation, key=key or "")), is_new=True
+        )
+
+
+def _check_fork(fields: ForkBody) -> None:
+    """Raises ApiError for what the types of its fields do not say."""
+    if fields.at is None and fields.from_step is None:
+        text = "give `from_step`, or `at`: the number of an event"
+        raise ApiError("missing_field", text, problems=[Problem(path="from_step", message=text)])
+    if fields.at is not None and fields.from_step is not None:
+        raise invalid_value("at", "`at` and `from_step` are both given; send one of them")
+    if fields.path and fields.from_step is None:
+        raise invalid_value("path", "goes with `from_step` only: an event has its own round")
+    if fields.workflow is not UNSET and fields.version is not None:
+        raise invalid_value("version", "`workflow` and `version` are both given; send one of them")
+
+
+def _forecast_object(forecast: ForkPreview) -> dict[str, Any]:
+    lists = ("kept", "runs", "writes_again")
+    return asdict(forecast) | {name: [asdict(each) for each in getattr(forecast, name)] for name in lists}
+
+
+@_operation_route("POST /v1/executions/{id}/signals/{name}", "signalExecution", SignalBody, "payload")
+async def signal(call: Call) -> AnyReply:
+    """Hand a value to the step that waits for this signal, now or later; 202 when that is durable. An approval takes
+    `{"approved": true}` or `{"approved": false}`, with a `comment` if you like, of those who may decide; one
+    with choices takes `{"choice": …}`, and the answers to a form stand beside that.
+
+    The status is 409 if the execution has ended, or if an approval is past its first round and is not waiting. It is
+    429 if the execution has too many unread signals.
+    """
+    name = call.parameters["name"]
+    if not 0 < len(name) <= signal_chars_max:
+        text = f"a signal's name has 1 to {signal_chars_max} characters"
+        raise ApiError("invalid_value", text, problems=[Problem(path="name", message=text)])
+    fields = await call.read(SignalBody)
+    payload = _NIL if fields.payload is UNSET else encode_raw_json(bytes(fields.payload), "payload")
+    if fields.path and not fields.step:
+        text = "`path` is that of a step: say which, with `step`"
+        raise ApiError("invalid_value", text, problems=[Problem(path="step", message=text)])
+    key, id = idempotency_key_of(call, fields.key) or "", await execution_id_of(call)
+    if fields.step and (fields.path or call.node.level() >= 6):  # an earlier leader knows the name alone
+        return execution_reply(
+            await call.call_leader(SendSignalToStep(id, name, payload, key, fields.step, tuple(fields.path)))
+        )
+    signal_type = SendSignalToStep if fields.require_path and call.node.level() >= LEVEL_0_23 else SendSignal
+    return execution_reply(await call.call_leader(signal_type(id, name, payload, key)))
+
+
+async def _operate(call: Call, operation: Operation, key: str | None) -> AnyReply:
+    key = idempotency_key_of(call, key)
+    view = await call.call_leader(OperateOnExecution(await execution_id_of(call), operation, key=key or ""))
+    return execution_reply(view)
+
+
+def _why_object(why: ExecutionExplanation) -> dict[str, Any]:
+    """As JSON, times as texts."""
+    return {
+        "execution_id": why.execution_id,
+        "status": why.status,
+        "text": why.text,
+        "to_change": why.to_change,
+        "reasons": [_reason_object(reason) for reason in why.reasons],
+        "more": why.more,
+        "writes": [write_object(write) for write in why.writes],
+        "more_writes": why.has_more_writes,
+    }
+
+
+def _reason_object(reason: StepWaitReason) -> dict[str, Any]:
+    return {
+        "step": reason.step,
+        "path": list(reason.path),
+        "code": reason.code,
+        "text": reason.text,
+        "to_change": reason.to_change,
+        "detail": reason.detail,
+        "since": time_or_null(reason.since),
+        "until": time_or_null(reason.until),
+    }
+
+
+def _step_list_schema(description: str, more: dict[str, Json]) -> Json:
+    items = object_of({"step": TEXT, "path": {"type": "array", "items": COUNT}} | more)
+    return {"type": "array", "description": f"{description} At most 1,000.", "items": items}
+
+
+_EVENT: Final[Json] = {"type": ["integer", "null"], "minimum": 1}
+_FLAG: Final[Json] = {"type": "boolean"}
+SCHEMAS: Final[dict[str, Json]] = {
+    "ForkAnswer": {
+        "oneOf": [{"$ref": f"#/components/schemas/{name}"} for name in ("Execution", "ForkForecast")]
+    },
+    "ForkForecast": object_of(
+        {
+            "origin": TEXT,
+            "at": _EVENT | {"description": "Null: from a step, with all that does not follow it."},
+            "kept": _step_list_schema(
+                "Results. `stale`: what one has read, and the fork has otherwise.",
+                {"stale": {"type": "array", "items": TEXT}, "given": _FLAG},
+            ),
+            "runs": _step_list_schema(
+                "`certain`: unless something fails. `expected`: that, or the origin has run it there.",
+                {"certain": _FLAG, "expected": _FLAG},
+            ),
+            "writes_again": _step_list_schema(
+                "Writes and children of `runs` that the origin had too. The fork sends them under new keys. "
+                "`in_doubt`: the write, or a write of the child, is in doubt in the origin.",
+                {"event": _EVENT, "in_doubt": _FLAG},
+            ),
+            "counts": object_of(dict.fromkeys(("kept", "stale", "runs", "writes_again"), COUNT)),
+            "lines": {"type": "array", "items": TEXT, "description": "The same for people."},
+        }
+    ),
+    "Why": object_of(
+        {
+            "execution_id": TEXT,
+            "status": {"enum": list(get_args(Status))},
+            "text": {"type": "string", "description": "What holds the execution as a whole."},
+            "to_change": {"type": "string", "description": "What would change it: a command, often."},
+            "reasons": {
+                "type": "array",
+                "items": object_of(
+                    {
+                        "step": TEXT,
+                        "path": {"type": "array", "items": COUNT},
+                        "code": {"type": "string", "description": "Stable; docs/api.md lists them."},
+                        "text": TEXT,
+                        "to_change": TEXT,
+                        "detail": {"type": "object"},
+                        "since": TIME_OR_NULL,
+                        "until": TIME_OR_NULL,
+                    }
+                ),
+            },
+            "more": {"type": "integer", "minimum": 0, "description": "Reasons that were left out."},
+            "writes": {
+                "type": "array",
+                "items": ref("Write"),
+                "description": "In-doubt writes, then the writes that a retry would send, including those of children.",
+            },
+            "more_writes": {"type": "boolean", "description": "Whether the list of writes was cut off."},
+            "refused": {
+                "type": "array",
+                "description": "What the access rules have refused to its steps, also where they went on.",
+                "items": object_of(
+                    {
+                        "step": TEXT,
+                        "attempt": COUNT,
+                        "time": TIME,
+                        "text": TEXT,
+                        "action": {"enum": list(STEP_RESOURCE_TYPES)},
+                        "thing": TEXT,
+                        "rules": {"type": "array", "items": TEXT, "description": "None: nothing permits it."},
+                        "to_change": TEXT,
+                    }
+                ),
+            },
+        }
+    ),
+}

@@ -1,0 +1,3 @@
+"""Start, read and follow executions."""
+
+STABLE_ID = "executions"

@@ -1,0 +1,366 @@
+"""/v1/executions: start, read, wait, list and follow; and what people and programs do to one of them."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator
+from typing import Any, Final, get_args
+
+from msgspec import json as msgspec_json
+from msgspec.structs import replace
+
+from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY, TEXT, TIME, Json, query
+from node.api.regions import check_not_cut_off, is_stale_read, stale_read_headers
+from node.api.requests.idempotency import key_as_sent
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.event_streams import event_stream
+from node.api.responses.problems import ApiError, invalid_query, problem_object
+from node.api.responses.render import (
+    event_object,
+    execution_json,
+    execution_reply,
+    page_json,
+    summary_object,
+    value_json,
+)
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, CONSISTENCY_QUERY, Route
+from node.api.server import Call
+from node.api.shared.queries import GetHistory, ListExecutions
+from node.authorization.permissions import Permission
+from node.caller import acting_as, masked_reads
+from node.coordinator.engine import TERMINAL, ExecutionEvent, ExecutionView, StartRequest, Status
+from node.coordinator.state.feature_levels import LEVEL
+from node.errors import AgreementNeeded, RequestInvalid, ThaiyyalError
+from node.features.executions.lifecycle.openapi import SCHEMAS as SCHEMAS
+from node.features.executions.lifecycle.queries import GetExecutionWithInputs
+from node.features.executions.lifecycle.starts import (
+    BatchBody,
+    StartBatcher,
+    StartBody,
+    check_start,
+    classify_start_body,
+    has_cached_start_permission,
+    split_workflow_version,
+    start_request,
+    wait_s_max,
+)
+from node.language.datetimes import parse_iso_datetime
+
+TAG: Final = "executions"
+TAG_ABOUT: Final = "Start, read, follow, cancel"
+
+
+_LOST_PLUS: Final = re.compile(r"([Tt].*) (\d\d:?\d\d)$", re.ASCII)  # a plus in a query stands for a space
+_STATUSES: Final = get_args(Status)
+
+
+WAIT_QUERY: Final = query(
+    "wait_s",
+    {"type": "number", "minimum": 0, "maximum": wait_s_max},
+    "Wait so long for the end of the execution.",
+)
+KEY_HEADER: Final[Json] = {
+    "name": "Idempotency-Key",
+    "in": "header",
+    "required": False,
+    "schema": {"type": "string", "minLength": 1, "maxLength": 200, "pattern": "^[!-~]+$"},
+    "description": "Repeating a start under the same key answers with the first execution, for 24 hours. `k1` and "
+    '`"k1"` are one key.',
+}
+
+
+@Route(
+    "POST /v1/executions",
+    "startExecution",
+    Permission.START,
+    {200: "Execution", 202: "Execution"},
+    body=StartBody,
+    classify_body=classify_start_body,
+    parameters=(KEY_HEADER,),
+    problems=(*CREATE_PROBLEMS, 404),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def start_one(call: Call) -> AnyReply:
+    """Start one execution; 200 when it ended within wait_s, else 202.
+
+    It is durable at the answer.
+    """
+    fields = split_workflow_version(call, await call.read(StartBody))
+    key = key_as_sent(call, fields.idempotency_key)
+    if call.caller.asks and not has_cached_start_permission(call, fields):
+        await check_start(call, fields)
+    request = start_request(fields, key, call.caller, place="")
+    try:
+        if fields.wait_s and not call.caller.carries:  # who has agreed to it does not wait for its end
+            # A shared call would answer all of its clients when the slowest execution has ended.
+            [result] = await call.node.engine.start([request], wait_s=fields.wait_s)
+            if isinstance(result, ThaiyyalError):
+                raise result
+            view = result
+        else:
+            view = await call.server.singleton(StartBatcher).submit(call.server, request)
+    except RequestInvalid as error:
+        raise _with_upgrade_hint(call, error) from None
+    return execution_reply(view, is_new=True)
+
+
+def _with_upgrade_hint(call: Call, error: RequestInvalid) -> RequestInvalid:
+    """A leader of an earlier release takes a new field for a typing mistake."""
+    if (
+        error.detail_code != "workflow_invalid"
+        or "unknown field" not in error.message
+        or call.node.level() >= LEVEL
+    ):
+        return error
+    text = f"{error.message}; a field that is new needs feature level {LEVEL} of the cluster: upgrade all nodes first"
+    return RequestInvalid(text, code=error.detail_code, status=error.status, problems=error.problems)
+
+
+@Route(
+    "POST /v1/executions:batch",
+    "startExecutions",
+    Permission.START,
+    {200: "BatchAnswer"},
+    body=BatchBody,
+    parameters=(KEY_HEADER,),
+    problems=CREATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def start_batch(call: Call) -> AnyReply:
+    """Start up to 1,000 executions at once; each has its own answer.
+
+    In order: an execution, or the problem of this one start. The batch is no transaction.
+    """
+    fields = await call.read(BatchBody)
+    check_not_cut_off(call)
+    batch_key = key_as_sent(call, None)
+    results: list[ExecutionView | ThaiyyalError | None] = []
+    requests: list[StartRequest] = []
+    for position, sent in enumerate(fields.executions):
+        key = sent.idempotency_key or (f"{batch_key}/{position}" if batch_key else None)
+        try:
+            field_prefix = f"executions[{position}]."
+            item = split_workflow_version(call, sent, field_prefix)
+            if call.caller.asks and not has_cached_start_permission(call, item):
+                await check_start(call, item)
+            requests.append(start_request(item, key, call.caller, place=field_prefix))
+            results.append(None)
+        except AgreementNeeded as error:
+            advice = "Start it by itself: then it waits until they have agreed."
+            results.append(ApiError(error.code, error.message, what_to_do=advice))
+        except ThaiyyalError as error:
+            results.append(error)
+    started = iter(await call.node.engine.start(requests, wait_s=fields.wait_s) if requests else [])
+    parts = [_batch_entry(next(started) if result is None else result) for result in results]
+    return Reply(b'{"executions":[' + b",".join(parts) + b"]}\n")
+
+
+@Route(
+    "GET /v1/executions/{id}",
+    "getExecution",
+    Permission.READ,
+    {200: "Execution"},
+    parameters=(
+        query("steps", {"enum": ["0", "1"]}, "1 adds the state of each step."),
+        query("inputs", {"enum": ["0", "1"]}, "1 adds its inputs."),
+        WAIT_QUERY,
+        CONSISTENCY_QUERY,
+    ),
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def get_execution(call: Call) -> AnyReply:
+    """One execution."""
+    query = call.query()
+    wait_s = query.number("wait_s")
+    stale = is_stale_read(query)
+    execution_id, steps = await execution_id_of(call), query.flag("steps")
+    if not query.flag("inputs") or call.node.level() < 8:
+        view = await call.node.engine.get(execution_id, steps=steps, wait_s=wait_s, stale=stale)
+        return Reply(execution_json(view), headers=stale_read_headers(call, stale))
+    if wait_s:
+        with acting_as(replace(call.caller, wants_masks=True)):  # nothing of this answer is shown
+            await call.node.engine.get(execution_id, wait_s=wait_s, stale=stale)
+    found = await call.call_leader(GetExecutionWithInputs(execution_id, steps), stale=stale)
+    inputs = b"{}" if found.inputs is None else value_json(found.inputs)
+    body = b'%b,"inputs":%b}\n' % (execution_json(found.view).removesuffix(b"}\n"), inputs)
+    return Reply(body, headers=stale_read_headers(call, stale))
+
+
+@Route(
+    "GET /v1/executions",
+    "listExecutions",
+    Permission.READ,
+    {200: "ExecutionPage"},
+    parameters=(
+        query("status", {"enum": list(get_args(Status))}, "Only those in this status."),
+        query("workflow", TEXT, "Only those of this workflow id."),
+        query("tag", {"type": "string", "pattern": "^[^:]+:"}, "Only those with this tag, as name:value."),
+        query("text", TEXT, "Only those with this part in their id, workflow, tags or error."),
+        query("since", TIME, "Only those accepted at this time or later."),
+        query("until", TIME, "Only those accepted before."),
+        LIMIT_QUERY,
+        CURSOR_QUERY,
+        query("cursors", {"enum": ["0", "1"]}, "1 adds to each the cursor that goes on behind it."),
+        CONSISTENCY_QUERY,
+    ),
+    problems=(400, 503),
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def list_executions(call: Call) -> AnyReply:
+    """Executions, newest first."""
+    query = call.query()
+    stale = is_stale_read(query)
+    status = query.get("status")
+    if status is not None and status not in _STATUSES:
+        raise invalid_query("status", f"{status[:50]!r} is not a status; there are {', '.join(_STATUSES)}")
+    list_query = ListExecutions(
+        status=status,
+        workflow=query.get("workflow"),
+        tag=_parse_tag(query.get("tag")),
+        text=query.get("text") or None,
+        since=_parse_time_parameter(query, "since"),
+        until=_parse_time_parameter(query, "until"),
+        limit=query.integer("limit", 50),
+        cursor=query.get("cursor"),
+    )
+    page = await call.call_leader(list_query, stale=stale)
+    lines = [summary_object(item) for item in page.items]
+    if query.flag("cursors"):
+        for line, item in zip(lines, page.items, strict=True):
+            line["cursor"] = str(item.number) if item.number else None
+    return Reply(page_json("executions", lines, page.cursor), headers=stale_read_headers(call, stale))
+
+
+@Route(
+    "GET /v1/executions/{id}/history",
+    "getHistory",
+    Permission.READ,
+    {200: "History"},
+    parameters=(
+        query("after", {"type": "integer", "minimum": 0}, "Only events with a greater seq."),
+        query("limit", {"type": "integer", "minimum": 1, "maximum": 10_000}, "Events of a page."),
+    ),
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def history(call: Call) -> AnyReply:
+    """Everything that happened to an execution.
+
+    Oldest first; `next_after` continues where this page ends.
+    """
+    query = call.query()
+    after = query.integer("after", 0)
+    limit = query.integer("limit", 1000)
+    events = await call.call_leader(GetHistory(await execution_id_of(call), after=after, limit=limit))
+    more = events[-1].seq if len(events) == limit else None
+    document = {"events": [event_object(event) for event in events], "next_after": more}
+    return Reply(as_json(document))
+
+
+@Route(
+    "GET /v1/executions/{id}/events",
+    "followExecution",
+    Permission.READ,
+    {200: "Event", 204: None},
+    parameters=(
+        query("after", {"type": "integer", "minimum": 0}, "Only events with a greater seq."),
+        {
+            "name": "Last-Event-ID",
+            "in": "header",
+            "required": False,
+            "schema": {"type": "string", "pattern": "^[0-9]{1,15}$"},
+            "description": "Sent by browsers when they connect again; the same as `after`.",
+        },
+    ),
+    problems=(400, 404, 429, 503),
+    content="text/event-stream",
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def events(call: Call) -> AnyReply:
+    """The same, live, as server-sent events; 204 when nothing will come any more.
+
+    From the beginning or after Last-Event-ID. The 204 also tells a browser to stop connecting again.
+    """
+    execution_id = await execution_id_of(call)
+    after = _last_event_id(call)
+    with masked_reads():
+        view = await call.node.engine.get(execution_id)
+    if view.status in TERMINAL and not await call.call_leader(GetHistory(execution_id, after=after, limit=1)):
+        return Reply(b"", status=204, content_type="")
+    return event_stream(call, _stream(call, execution_id, after))
+
+
+async def _stream(call: Call, execution_id: str, after: int) -> AsyncGenerator[bytes, None]:
+    source = aiter(call.node.engine.events(execution_id, after=after))
+    next_event: asyncio.Future[ExecutionEvent] | None = None
+    node_stops: asyncio.Future[Any] = asyncio.ensure_future(call.server.stopping.wait())
+    try:
+        while not node_stops.done():
+            if next_event is None:
+                next_event = asyncio.ensure_future(anext(source))
+            waits: set[asyncio.Future[Any]] = {next_event, node_stops}
+            await asyncio.wait(
+                waits, timeout=call.node.settings.heartbeat_s, return_when=asyncio.FIRST_COMPLETED
+            )
+            if not next_event.done():
+                yield b": still here\n\n"
+                continue
+            done, next_event = next_event, None
+            try:
+                event = done.result()
+            except StopAsyncIteration:
+                return
+            data = msgspec_json.encode(event_object(event))
+            yield b"id: %d\nevent: %b\ndata: %b\n\n" % (event.seq, event.type.encode(), data)
+    finally:
+        node_stops.cancel()
+        if next_event is not None:
+            next_event.cancel()
+            await asyncio.wait({next_event})
+        if hasattr(source, "aclose"):
+            await source.aclose()
+
+
+def _parse_tag(text: str | None) -> tuple[str, str] | None:
+    if text is None:
+        return None
+    name, colon, value = text.partition(":")
+    if not colon or not name:
+        raise invalid_query("tag", "must be name:value")
+    return name, value
+
+
+def _parse_time_parameter(query: dict[str, str], name: str) -> float | None:
+    """An RFC 3339 time as Unix seconds."""
+    text = query.get(name)
+    if text is None:
+        return None
+    try:
+        moment = parse_iso_datetime(_LOST_PLUS.sub(r"\1+\2", text))
+    except ValueError:
+        moment = None
+    if moment is None or moment.tzinfo is None:
+        message = f"must be a time with its zone, such as 2026-01-31T12:00:00Z, got {text[:50]!r}"
+        raise invalid_query(name, message)
+    return moment.timestamp()
+
+
+def _last_event_id(call: Call) -> int:
+    query = call.query()
+    header = call.request.headers.get("Last-Event-ID")
+    if header is not None and "after" not in query:
+        query["after"] = header.strip()
+    return query.integer("after", 0)
+
+
+def _batch_entry(result: ExecutionView | ThaiyyalError) -> bytes:
+    if isinstance(result, ThaiyyalError):
+        return b'{"problem":' + msgspec_json.encode(problem_object(result)) + b"}"
+    return execution_json(result).rstrip()

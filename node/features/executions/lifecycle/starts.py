@@ -1,0 +1,234 @@
+"""Starts of executions: what is sent, what the engine gets of it, and many of them at once.
+
+The workflow stays raw bytes. Starts that do not wait go down together where they arrive in one turn of the event loop:
+a proposal to the log costs a sync however many executions it starts, and a call of the engine costs a task. Under load
+one turn reads many sockets, so the batch forms by itself and adds no waiting: it leaves at the end of the turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Annotated, Final, TypeVar
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
+
+from node.api.change_requests.body_classification import (
+    BodyClassification,
+    classify_body_inputs,
+    decode_if_classifiable,
+)
+from node.api.ids import new_execution_id
+from node.api.requests.bodies import InputsObject, ShortText, WorkflowId, WorkflowObject, encode_raw_inputs
+from node.api.requests.workflow_names import VersionOrLabel, WorkflowName, check_labels_supported
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.server import ApiServer, Call
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission, describe_missing_permission, permits
+from node.caller import Caller
+from node.cluster.local_reads.request_context import RegionalRequest, current_regional_request
+from node.cluster.payloads.queries import GetInputClassification
+from node.coordinator.engine import ExecutionView, StartRequest
+from node.errors import Forbidden, NotFound, Problem, ThaiyyalError
+from node.telemetry.trace_ids import current_trace
+from thaiyyal.api.workflows.names import split_name
+
+# Waiting holds a connection; beyond this a client should watch /events or ask again.
+wait_s_max: Final = 300.0
+# A batch is one proposal to the log; more in one request brings no more speed and makes one answer very long.
+batch_executions_max: Final = 1000
+tags_max: Final = 32
+
+Tags = Annotated[
+    dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]],
+    Meta(max_length=tags_max),
+]
+WaitS = Annotated[float, Meta(ge=0, le=wait_s_max)]
+
+
+class StartBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions`: exactly one of `workflow` (a payload) and `workflow_id` (a registered one).
+    `draft_of`: the payload's steps have the rights of this workflow, for whoever may register it."""
+
+    workflow: WorkflowObject | UnsetType = UNSET
+    workflow_id: WorkflowName | None = None
+    version: VersionOrLabel | None = None
+    inputs: InputsObject | UnsetType = UNSET
+    priority: Annotated[int, Meta(ge=0, le=9)] = 5
+    tags: Tags = {}
+    idempotency_key: ShortText | None = None
+    wait_s: WaitS = 0.0
+    draft_of: WorkflowId | None = None
+
+
+class BatchItem(Struct, frozen=True, forbid_unknown_fields=True):
+    """One start of a batch: as StartBody without `wait_s`, which belongs to the whole batch."""
+
+    workflow: WorkflowObject | UnsetType = UNSET
+    workflow_id: WorkflowName | None = None
+    version: VersionOrLabel | None = None
+    inputs: InputsObject | UnsetType = UNSET
+    priority: Annotated[int, Meta(ge=0, le=9)] = 5
+    tags: Tags = {}
+    idempotency_key: ShortText | None = None
+    draft_of: WorkflowId | None = None
+
+
+class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/executions:batch`."""
+
+    executions: Annotated[list[BatchItem], Meta(min_length=1, max_length=batch_executions_max)]
+    wait_s: WaitS = 0.0
+
+
+F = TypeVar("F", StartBody, BatchItem)
+
+
+def split_workflow_version(call: Call, fields: F, place: str = "") -> F:
+    """With the id alone in `workflow_id`; call it before that is judged. Raises ApiError, Conflict."""
+    name = fields.workflow_id
+    if name is None or ("@" not in name and type(fields.version) is not str):
+        return fields
+    try:
+        id, pin = split_name(name, fields.version)
+    except ValueError as error:
+        raise invalid_value(f"{place}workflow_id", str(error)) from None
+    if type(pin) is str:
+        check_labels_supported(call)
+    return replace(fields, workflow_id=id, version=pin)
+
+
+def start_request(
+    fields: StartBody | BatchItem, key: str | None, caller: Caller, *, place: str
+) -> StartRequest:
+    """The engine's request for a body. Raises ApiError for what the struct's types do not say, and Forbidden."""
+    workflow = b"" if fields.workflow is UNSET else bytes(fields.workflow)
+    if workflow and not caller.asks and not permits(caller, Permission.WRITE):
+        raise Forbidden(
+            f"{describe_missing_permission(caller, Permission.WRITE)}; registered workflows may be started"
+        )
+    if bool(workflow) == (fields.workflow_id is not None):
+        raise _workflow_choice_error(place, both=bool(workflow))
+    if fields.version is not None and fields.workflow_id is None:
+        message = "goes with `workflow_id` only: an inline workflow has no versions"
+        raise invalid_value(f"{place}version", message)
+    if fields.draft_of is not None and not workflow:
+        raise invalid_value(
+            f"{place}draft_of", "goes with `workflow` only: a registered workflow is no draft"
+        )
+    return StartRequest(
+        execution_id=new_execution_id(),
+        workflow=workflow or None,
+        workflow_id=fields.workflow_id,
+        version=fields.version,
+        inputs=None if fields.inputs is UNSET else encode_raw_inputs(bytes(fields.inputs), f"{place}inputs"),
+        priority=fields.priority,
+        tags=fields.tags,
+        idempotency_key=key,
+        by=caller,
+        tenant=caller.tenant,
+        trace=current_trace.get(),
+        draft_of=fields.draft_of or "",
+    )
+
+
+async def classify_start_body(call: Call, body: bytes) -> BodyClassification:
+    """See `Route.marked`."""
+    fields = decode_if_classifiable(call, body)
+    if fields is None or fields.inputs is UNSET:
+        return BodyClassification()
+    fields = split_workflow_version(call, fields)
+    inline_workflow, id = (
+        None if fields.workflow is UNSET else bytes(fields.workflow),
+        fields.workflow_id or fields.draft_of,
+    )
+    try:
+        classification = await call.call_leader(
+            GetInputClassification(call.caller.tenant, inline_workflow, id or "", fields.version)
+        )
+    except NotFound:
+        if call.node.opening.may_have_marks(call.caller.tenant):  # it may be meant for a marked one
+            raise
+        return BodyClassification()
+    return await classify_body_inputs(call, classification, fields.inputs)
+
+
+def has_cached_start_permission(call: Call, fields: StartBody | BatchItem) -> bool:
+    """The short way of `check_start`: it has found before that this caller may start this registered workflow."""
+    evaluator, caller, id = call.server.node.policies, call.caller, fields.workflow_id
+    return (
+        evaluator is not None
+        and id is not None
+        and evaluator.is_known_to_permit(caller, caller.asks, ("Workflow", id))
+    )
+
+
+async def check_start(call: Call, fields: StartBody | BatchItem) -> None:
+    """May the caller start this, where its tenant has rules or grants? Starts share batches, and are judged before.
+    What is sent along is `inline`, and cannot pass for a registered workflow. Raises Forbidden, AgreementNeeded."""
+    if fields.workflow is not UNSET:
+        await call.check_inline_workflow()
+    elif fields.workflow_id is not None:
+        await call.check(Permission.START, PolicyResource("Workflow", fields.workflow_id))
+
+
+def _workflow_choice_error(field_prefix: str, *, both: bool) -> ApiError:
+    field_path = field_prefix.rstrip(".")
+    message = (
+        "`workflow` and `workflow_id` are both given; send one of them"
+        if both
+        else "give either `workflow` (a payload) or `workflow_id` (a registered one)"
+    )
+    return ApiError(
+        "invalid_value" if both else "missing_field",
+        f"{field_path}: {message}" if field_path else f"the body: {message}",
+        problems=[Problem(path=field_path or "workflow", message=message)],
+    )
+
+
+class StartBatcher:
+    """Owns the starts of the present turn."""
+
+    def __init__(self) -> None:
+        self._requests: list[StartRequest] = []
+        self._futures: list[asyncio.Future[ExecutionView]] = []
+
+    def submit(self, server: ApiServer, request: StartRequest) -> asyncio.Future[ExecutionView]:
+        """The future resolves when the start is durable, or fails with the ThaiyyalError of this request."""
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[ExecutionView] = loop.create_future()
+        if not self._requests:
+            loop.call_soon(self._flush, server)
+        self._requests.append(request)
+        self._futures.append(future)
+        return future
+
+    def _flush(self, server: ApiServer) -> None:
+        requests, self._requests = self._requests, []
+        futures, self._futures = self._futures, []
+        server.run(_start(server, requests, futures), name="api.start_batch")
+
+
+async def _start(
+    server: ApiServer, requests: list[StartRequest], futures: list[asyncio.Future[ExecutionView]]
+) -> None:
+    if server.node.watch.vicinity is not None:
+        current_regional_request.set(RegionalRequest())  # their clients wait
+    try:
+        results = await server.node.engine.start(requests)
+    except BaseException as error:
+        for future in futures:
+            if not future.done():
+                future.set_exception(
+                    error if isinstance(error, Exception) else ConnectionResetError("stopped")
+                )
+        if not isinstance(error, Exception):
+            raise
+        return
+    for future, result in zip(futures, results, strict=True):
+        if future.done():
+            continue  # its client has gone
+        if isinstance(result, ThaiyyalError):
+            future.set_exception(result)
+        else:
+            future.set_result(result)

@@ -1,0 +1,3 @@
+"""The routes of the original Thaiyyal server."""
+
+STABLE_ID = "original"

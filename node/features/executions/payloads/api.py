@@ -1,0 +1,333 @@
+"""/v1/payloads: big values in and out, streamed through files, whatever their size up to 64 MiB.
+
+What was stored is named in inputs and signals by `{"$payload": "<name>"}`. The node that is asked holds no more than a
+few pieces of a value in memory; JSON documents are converted by a process of their own (convert.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import codecs
+import json
+import re
+from collections.abc import AsyncIterator, Mapping
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from node.api.openapi.schema import Json, object_of, query
+from node.api.requests.uploads import receive_to_file
+from node.api.responses.problems import ApiError, invalid_query
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json, header_lines
+from node.api.router import Route
+from node.api.server import Call
+from node.api.shared.approvals import PATH_QUERY, fetch_approval
+from node.api.shared.payload_transfers import (
+    PayloadTransferLimits,
+    encrypt_file,
+    spool_files,
+    write_with_head,
+)
+from node.authorization.permissions import Permission
+from node.caller import masked_reads
+from node.cluster.payloads.service import PayloadService
+from node.cluster.payloads.sources import FileSource
+from node.cluster.payloads.value_crypto import callers_tenant
+from node.errors import NotFound, Problem
+from node.features.executions.payloads.convert import convert
+from node.language import codec
+from node.values.classified_format import may_contain_classified
+from node.values.encrypted_format import from_store
+from node.values.references import CHUNK_BYTES, PAYLOAD_BYTES_MAX, placeholder_of_type
+
+TAG: Final = "payloads"
+
+DEFAULT_RETENTION_S: Final = 86_400.0
+
+_NAME: Final = re.compile("[0-9a-f]{64}", re.ASCII)
+_MEDIA_TYPE: Final = re.compile(r"[\w.+-]{1,100}/[\w.+-]{1,100}(?:; ?charset=[\w-]{1,40})?", re.ASCII)
+_JSON_TYPES: Final = ("application/json", "application/x-www-form-urlencoded")
+"""The second is what curl says when nobody has said anything."""
+_TEXT_HEADS: Final = {0xD9: 2, 0xDA: 3, 0xDB: 5}
+
+
+# --- in --------------------------------------------------------------------------------------------------
+
+
+@Route(
+    "PUT /v1/payloads",
+    "putPayload",
+    Permission.START,
+    {201: "Payload"},
+    any_body=True,
+    parameters=(
+        query(
+            "keep_s",
+            {"type": "number", "minimum": 1, "maximum": 2_592_000},
+            "Kept at least so long if nothing names it; a day without.",
+        ),
+        query("format", {"enum": ["bytes"]}, "The body is a file, also if it is JSON or a text."),
+        query("name", {"type": "string"}, "Of the file."),
+    ),
+    problems=(400, 408, 413, 415, 429, 503, 507),
+    resource="Some",
+)
+async def put_payload(call: Call) -> AnyReply:
+    """Store a value of up to 64 MiB; inputs and signals name it by {"$payload": name}.
+
+    `application/json` is a value, also without a type, `text/plain` a text; any other type, and `?format=bytes`, a
+    file.
+    """
+    query = call.query()
+    keep_s = query.number("keep_s") or DEFAULT_RETENTION_S
+    _check_format(query, "bytes")
+    declared = call.request.headers.get("Content-Type", "")
+    kind = declared.partition(";")[0].strip().lower()
+    is_file = "format" in query or kind not in ("", *_JSON_TYPES, "text/plain")
+    opening = call.node.opening
+    is_older = opening.has_older_members
+    if kind.startswith("multipart/"):
+        raise _unsupported_type(
+            "the body is a form", "Send the file itself: with curl, -T FILE in the place of -F."
+        )
+    if is_file and is_older:
+        raise _unsupported_type(
+            f"the body is a file ({kind[:100]}), which not all nodes of this cluster know yet",
+            "Upgrade all nodes, or send JSON or a text.",
+        )
+    payloads, tenant = call.node.payloads, callers_tenant()
+    transfers = call.server.singleton(PayloadTransferLimits)
+    with transfers.uploads.reserve(), spool_files(payloads.spool, 2) as (body, value):
+        size = await receive_to_file(call, body, PAYLOAD_BYTES_MAX, _too_large())
+        encryptor = await opening.encryptor_for_new()
+        async with transfers.converting:
+            if is_file:
+                head = codec.encode_bytes_header(size, declared.strip() or None, query.get("name") or None)
+                if size + len(head) > PAYLOAD_BYTES_MAX:
+                    raise _too_large()
+                await asyncio.to_thread(write_with_head, head, body, value)
+            elif kind == "text/plain":
+                await _convert_text(body, value, size)
+            else:
+                await convert("to-older-value" if is_older else "to-value", body, value)
+            body.unlink()
+            if encryptor is not None:
+                await asyncio.to_thread(encrypt_file, value, encryptor)
+        reference = await payloads.keep(FileSource(value), tenant=tenant, keep_s=keep_s)
+    view = (await payloads.look(reference.hash, tenant)).view
+    name = reference.hash.hex()
+    response = {"payload": name, "bytes": view.size, "kept_until": time_text(view.keep_until)}
+    return Reply(as_json(response), status=201, headers=b"Location: /v1/payloads/%b\r\n" % name.encode())
+
+
+# --- out -------------------------------------------------------------------------------------------------
+
+
+_FORMAT_QUERY: Final = query(
+    "format",
+    {"enum": ["json", "text", "bytes", "plain"]},
+    "text: a text without quotes; bytes: a file as it is; plain: both, and everything else as JSON.",
+)
+
+
+@Route(
+    "GET /v1/executions/{id}/questions/{step}/payloads/{name}",
+    "getQuestionPayload",
+    Permission.LOOK,
+    {200: ""},
+    parameters=(PATH_QUERY, _FORMAT_QUERY),
+    problems=(400, 404, 429, 503),
+    resource="Tenant",
+)
+async def get_approval_payload(call: Call) -> AnyReply:
+    """A big value that a question shows, or that it was answered with: for whoever may read the question."""
+    name = call.parameters["name"]
+    with masked_reads():
+        approval = await fetch_approval(call)
+    if name not in approval.payloads:
+        raise NotFound(f"the question has no payload with the name {name[:100]!r}")
+    return await get_payload.handler(call)
+
+
+@Route(
+    "GET /v1/payloads/{name}",
+    "getPayload",
+    Permission.READ,
+    {200: ""},
+    parameters=(_FORMAT_QUERY,),
+    problems=(400, 404, 429, 503),
+    resource="Some",
+    is_region_local=True,
+)
+async def get_payload(call: Call) -> AnyReply:
+    """A stored value as JSON, or a text or file as it is."""
+    query = call.query()
+    _check_format(query, "json", "text", "bytes", "plain")
+    form = query.get("format", "json")
+    name = call.parameters["name"]
+    if not _NAME.fullmatch(name):
+        raise NotFound(f"no payload has the name {name[:100]!r}")
+    payloads, tenant = call.node.payloads, callers_tenant()
+    head = (await payloads.look(bytes.fromhex(name), tenant)).view.head
+    is_text = placeholder_of_type(head) == b"\xa0"
+    if form == "plain":
+        is_file = codec.read_bytes_header(placeholder_of_type(head)) is not None
+        form = "text" if is_text else "bytes" if is_file else "json"
+    if call.request.method == "HEAD" and form == "json":
+        return Reply(b"", content_type="application/json")
+    headers = b""
+    chunks = _decrypted_chunks(
+        call, payloads.read(bytes.fromhex(name), tenant), is_whole=query.get("format") in ("text", "bytes")
+    )
+    if form == "bytes" and query.get("format") == "plain":  # the mask of a file is a text
+        begin = await anext(chunks, b"\xc0")
+        chunks, is_text = _prepend(begin, chunks), codec.read_bytes_header(begin) is None
+    if form == "text" and not is_text:
+        message = "the value is no text; ask for it without format=text"
+        raise invalid_query("format", message)
+    if form == "bytes" and not is_text:
+        parts, kind, headers = await _unpack_file(chunks)
+    elif form != "json":
+        parts, kind = _text_of(chunks), "text/plain; charset=utf-8"
+    elif is_text:
+        chunks = _prepend(
+            await anext(chunks, b""), chunks
+        )  # its first part, a quote, would not wait for that
+        parts, kind = _json_of_text(chunks), "application/json"
+    else:
+        parts, kind = _json_of(call, payloads, chunks), "application/json"
+    first = await anext(parts, b"")  # what goes wrong before it is told by a status
+    return StreamReply(_prepend(first, parts), content_type=kind, headers=headers)
+
+
+async def _decrypted_chunks(
+    call: Call, chunks: AsyncIterator[bytes], *, is_whole: bool
+) -> AsyncIterator[bytes]:
+    """The pieces of a value, opened if it is sealed: then all of it is in memory for a moment. `is_whole`: a mask
+    would be saved as the file; raises Forbidden."""
+    first = await anext(chunks, b"")
+    if from_store(first) is first:
+        yield first
+        async for chunk in chunks:
+            yield chunk
+        return
+    encrypted = b"".join([first, *[chunk async for chunk in chunks]])
+    _, (value,) = await call.node.opening.answer(None, [from_store(encrypted)], is_whole=is_whole)
+    for at in range(0, len(value), CHUNK_BYTES):
+        yield value[at : at + CHUNK_BYTES]
+
+
+async def _json_of(
+    call: Call, payloads: PayloadService, chunks: AsyncIterator[bytes]
+) -> AsyncIterator[bytes]:
+    transfers = call.server.singleton(PayloadTransferLimits)
+    with transfers.downloads.reserve(), spool_files(payloads.spool, 2) as (value, document):
+        async with transfers.converting:
+            is_classified, last = False, b""
+            with value.open("wb") as file:
+                async for chunk in chunks:
+                    is_classified, last = is_classified or may_contain_classified(last + chunk), chunk[-64:]
+                    await asyncio.to_thread(file.write, chunk)
+            if is_classified:  # in parts, as the results of a loop whose items have subjects
+                [decrypted] = await call.node.opening.values([await asyncio.to_thread(value.read_bytes)])
+                await asyncio.to_thread(value.write_bytes, decrypted)
+            await convert("to-json", value, document)
+        value.unlink()
+        with document.open("rb") as file:
+            while chunk := await asyncio.to_thread(file.read, CHUNK_BYTES // 4):
+                yield chunk
+
+
+def _check_format(query: Mapping[str, str], *known: str) -> None:
+    form = query.get("format", known[0])
+    if form not in known:
+        message = f"format is {' or '.join(known)}, not {form[:50]!r}"
+        raise invalid_query("format", message)
+
+
+async def _unpack_file(chunks: AsyncIterator[bytes]) -> tuple[AsyncIterator[bytes], str, bytes]:
+    """The data of the file that is encoded in these, its type, and headers. Raises ApiError."""
+    first = await anext(chunks, b"\xc0")
+    found = codec.read_bytes_header(first)
+    if found is None:
+        message = "the value is no file; ask for it without format=bytes"
+        raise invalid_query("format", message)
+    kind, name, begin = found
+    # never shown in the place of a page: whoever made the file would speak for this server
+    disposition = "attachment" if name is None else f"attachment; filename*=UTF-8''{quote(name, safe='')}"
+    is_type = kind is not None and _MEDIA_TYPE.fullmatch(kind) is not None
+    return (
+        _prepend(first[begin:], chunks),
+        str(kind) if is_type else "application/octet-stream",
+        header_lines({"Content-Disposition": disposition, "Content-Security-Policy": "sandbox"}),
+    )
+
+
+async def _convert_text(body: Path, value: Path, size: int) -> None:
+    """Raises ApiError."""
+    try:
+        await asyncio.to_thread(_encode_text_file, body, value, size)
+    except UnicodeDecodeError as error:
+        message = f"the text is not UTF-8: {error.reason} at byte {error.start} of a piece"
+        raise ApiError("invalid_value", message, problems=[Problem(path="", message=message)]) from None
+
+
+def _encode_text_file(body: Path, value: Path, size: int) -> None:
+    """A text's bytes as an encoded value. Raises UnicodeDecodeError."""
+    decoder = codecs.getincrementaldecoder("utf-8")()
+    with body.open("rb") as source, value.open("wb") as target:
+        if size < 32:
+            target.write(bytes((0xA0 | size,)))
+        else:
+            target.write(b"\xdb" + size.to_bytes(4, "big"))
+        while chunk := source.read(CHUNK_BYTES):
+            decoder.decode(chunk)
+            target.write(chunk)
+        decoder.decode(b"", final=True)
+
+
+async def _text_of(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """The bytes of the text that is encoded in these."""
+    is_first = True
+    async for chunk in chunks:
+        if is_first:
+            is_first = False
+            chunk = chunk[_TEXT_HEADS.get(chunk[0], 1) :]
+        yield chunk
+
+
+async def _json_of_text(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    decoder = codecs.getincrementaldecoder("utf-8")()
+    yield b'"'
+    async for chunk in _text_of(chunks):
+        yield json.dumps(decoder.decode(chunk), ensure_ascii=False)[1:-1].encode()
+    yield b'"'
+
+
+async def _prepend(first: bytes, parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    if first:
+        yield first
+    async for part in parts:
+        if part:
+            yield part
+
+
+def _unsupported_type(message: str, what_to_do: str) -> ApiError:
+    accepted = {"Accept": "application/json, text/plain"}
+    return ApiError("unsupported_media_type", message, what_to_do=what_to_do, headers=accepted)
+
+
+def _too_large() -> ApiError:
+    return ApiError("too_large", f"a payload has up to {PAYLOAD_BYTES_MAX} bytes (limit: PAYLOAD_BYTES_MAX)")
+
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "Payload": object_of(
+        {
+            "payload": {"type": "string", "pattern": "^[0-9a-f]{64}$", "description": "Its name."},
+            "bytes": {"type": "integer", "minimum": 1, "description": "Of the encoded value."},
+            "kept_until": {"type": "string", "format": "date-time"},
+        }
+    )
+}

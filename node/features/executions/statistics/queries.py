@@ -1,0 +1,118 @@
+"""What people look at beside an execution's state: its definition, how many went well lately, what steps have used."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.cluster.rpc.queries import Query
+from node.coordinator.engine import is_test_run
+from node.coordinator.state.state import Execution
+from node.features.executions.statistics.summary import (
+    ExecutionStatistics,
+    ExecutionTiming,
+    GroupBy,
+    UsageReport,
+    build_usage_report,
+    compute_statistics,
+)
+from node.tenants import may_see, visible_tenant
+from node.values.fields import BigValue, Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_EXECUTIONS_MAX: Final = 20_000
+"""Looked at for statistics, of those that live and of those that have ended: some 60 ms of the history's thread."""
+_SCAN_CHUNK_SIZE: Final = 2000  # live executions looked at in one turn of the loop
+
+
+class ExecutionDefinitionView(Struct, frozen=True, array_like=True):
+    """The definition of one execution as it was sent, and its inputs (None: it has none)."""
+
+    payload: Plain
+    inputs: BigValue | None
+
+
+class GetExecutionDefinition(Query[ExecutionDefinitionView], frozen=True, tag=1):
+    """Raises NotFound."""
+
+    method = "engine.insight"
+    asked_by = "any node"
+    is_near = True
+    execution_id: str
+
+    async def execute(self, leader: Coordinator) -> ExecutionDefinitionView:
+        x = await leader.execution(self.execution_id)
+        return ExecutionDefinitionView(await leader.fetch_plan(x.plan), x.context)
+
+
+class GetStatistics(Query[ExecutionStatistics], frozen=True, tag=2):
+    """Of the last `window_s` seconds, in so many equal parts; `workflow`: only this one. Trials do not count."""
+
+    method = "engine.insight"
+    asked_by = "any node"
+    is_near = True
+    window_s: float
+    parts: int
+    workflow: str | None = None
+
+    async def execute(self, leader: Coordinator) -> ExecutionStatistics:
+        since, workflow = leader.cluster_clock.now() - self.window_s, self.workflow
+        found = {
+            x.number: ExecutionTiming(x.workflow_id, x.status, x.created_at, x.finished_at)
+            async for x in _in_memory(leader, since)
+            if workflow in (None, x.workflow_id)
+            and may_see(x.tenant)
+            and not is_test_run(x.workflow_id, x.tags)
+        }
+        sees = leader.authorizer.visibility_filter()
+        tenant = visible_tenant()
+        ended = await leader.stores.read_history(
+            lambda history: history.latest(
+                since=since, workflow_id=workflow, tenant=tenant, limit=_EXECUTIONS_MAX
+            )
+        )
+        is_sample = _EXECUTIONS_MAX in (len(found), len(ended))
+        found |= {
+            number: ExecutionTiming(*columns)
+            for number, *columns, tags in ended
+            if not is_test_run(columns[0], tags)
+        }
+        visible = [outcome for outcome in found.values() if sees is None or sees(outcome.workflow_id)]
+        return compute_statistics(
+            visible, since=since, window_s=self.window_s, parts=self.parts, is_sample=is_sample
+        )
+
+
+class GetUsage(Query[UsageReport], frozen=True, tag=3):
+    """What attempts have used, summed. Days are counted since 1970; without them the last 30."""
+
+    method = "engine.insight"
+    asked_by = "any node"
+    is_near = True
+    by: GroupBy = "workflow"
+    since: int | None = None
+    until: int | None = None
+    tenant: str | None = None  # only this one
+    workflow: str | None = None
+    limit: int = 100
+
+    async def execute(self, leader: Coordinator) -> UsageReport:
+        rows, sees = leader.state.usage.rows, leader.authorizer.cross_tenant_visibility_filter()
+        visible = {key: row for key, row in rows.items() if sees(*key[1:])} if sees is not None else rows
+        return build_usage_report(visible, self, leader.cluster_clock.now())
+
+
+async def _in_memory(leader: Coordinator, since: float) -> AsyncIterator[Execution]:
+    """Live executions, and those that have ended and are not in history.db yet."""
+    waiting = [ended.execution for ended in leader.stores.all_ended_in_memory()]
+    live = list(leader.state.executions.values())
+    for scanned, x in enumerate((waiting + live)[-_EXECUTIONS_MAX:], start=1):
+        if scanned % _SCAN_CHUNK_SIZE == 0:
+            await asyncio.sleep(0)
+        if x.created_at >= since:
+            yield x

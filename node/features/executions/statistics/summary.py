@@ -1,0 +1,183 @@
+"""Counts and percentiles of executions over time, and sums of what they have used. Pure: rows in, statistics out."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+from msgspec import Struct
+
+from node.coordinator.state.cost.usage import DAY_S, UsageKey, UsageRow, sum_usages
+from node.execution_duration import duration_s
+from node.language.messages import USAGE_AMOUNT_MAX, Usage
+
+if TYPE_CHECKING:
+    from node.features.executions.statistics.queries import GetUsage
+
+WORKFLOWS_MAX: Final = 500
+"""Workflows that statistics are given for: those with the most executions."""
+_DEFAULT_DAYS: Final = 30  # when nobody says which
+
+
+class WorkflowStatistics(Struct, frozen=True, array_like=True, kw_only=True):
+    """Summarizes the executions of one workflow that ended in a period. Durations cover the completed ones."""
+
+    workflow_id: str
+    completed: int
+    failed: int
+    others: int  # cancelled and terminated
+    p50_s: float
+    p95_s: float
+    p99_s: float
+
+
+class ExecutionStatistics(Struct, frozen=True, array_like=True, kw_only=True):
+    """Counts for each of equal parts of the time from `since` on; `is_sample`: older ones were too many to read."""
+
+    since: float
+    part_s: float
+    accepted: list[int]
+    completed: list[int]
+    failed: list[int]
+    workflows: list[WorkflowStatistics]
+    is_sample: bool = False
+
+
+GroupBy = Literal["workflow", "tenant", "day"]
+
+
+class UsageLine(Struct, frozen=True, array_like=True, kw_only=True):
+    """Sums of one group; the names that it has not are None. `day`: since 1970, in UTC."""
+
+    day: int | None = None
+    tenant: str | None = None
+    workflow_id: str | None = None
+    executions: int = 0
+    attempts: int = 0
+    usage: Usage = Usage()
+
+
+class UsageReport(Struct, frozen=True, array_like=True, kw_only=True):
+    """Days from `since` to `until`, both included. `lines`: days in order, others the busiest first; `total`: of all,
+    those that were left out too."""
+
+    since: int
+    until: int
+    lines: list[UsageLine]
+    total: UsageLine
+
+
+class ExecutionTiming(NamedTuple):
+    """An execution as far as statistics need it; times are 0 where there is none yet."""
+
+    workflow_id: str
+    status: str
+    created_at: float
+    finished_at: float
+
+
+def compute_statistics(
+    executions: Iterable[ExecutionTiming], *, since: float, window_s: float, parts: int, is_sample: bool
+) -> ExecutionStatistics:
+    """Statistics of the `window_s` seconds from `since` on."""
+    part_s = window_s / parts
+    accepted, completed, failed = [0] * parts, [0] * parts, [0] * parts
+    status_counts: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
+    durations_s: dict[str, list[float]] = defaultdict(list)
+    by_status = {"completed": completed, "failed": failed}
+
+    def count(buckets: list[int], moment: float) -> bool:
+        if not since <= moment <= since + window_s:
+            return False
+        buckets[min(int((moment - since) / part_s), parts - 1)] += 1
+        return True
+
+    for execution in executions:
+        count(accepted, execution.created_at)
+        if not execution.finished_at or not count(
+            by_status.get(execution.status, [0] * parts), execution.finished_at
+        ):
+            continue
+        status_counts[execution.workflow_id][execution.status] += 1
+        if execution.status == "completed":
+            durations_s[execution.workflow_id].append(duration_s(execution.created_at, execution.finished_at))
+    busiest = sorted(status_counts, key=lambda name: (-sum(status_counts[name].values()), name))[
+        :WORKFLOWS_MAX
+    ]
+    return ExecutionStatistics(
+        since=since,
+        part_s=part_s,
+        accepted=accepted,
+        completed=completed,
+        failed=failed,
+        workflows=[
+            _workflow_statistics(name, status_counts[name], sorted(durations_s[name])) for name in busiest
+        ],
+        is_sample=is_sample,
+    )
+
+
+def _workflow_statistics(
+    name: str, status_counts: dict[str, int], durations_s: Sequence[float]
+) -> WorkflowStatistics:
+    completed, failed = status_counts["completed"], status_counts["failed"]
+    return WorkflowStatistics(
+        workflow_id=name,
+        completed=completed,
+        failed=failed,
+        others=sum(status_counts.values()) - completed - failed,
+        p50_s=percentile(durations_s, 0.5),
+        p95_s=percentile(durations_s, 0.95),
+        p99_s=percentile(durations_s, 0.99),
+    )
+
+
+def percentile(ordered: Sequence[float], part: float) -> float:
+    """Return a percentile, interpolated like `quantile_cont` in analytics. Return 0 if there are no values."""
+    if not ordered:
+        return 0.0
+    position = part * (len(ordered) - 1)
+    low, high = ordered[math.floor(position)], ordered[math.ceil(position)]
+    return round(low + (high - low) * (position % 1), 6)
+
+
+def build_usage_report(rows: Mapping[UsageKey, UsageRow], query: GetUsage, now: float) -> UsageReport:
+    """Answer a question from the sums of all days."""
+    until = int(now // DAY_S) if query.until is None else query.until
+    since = until - _DEFAULT_DAYS + 1 if query.since is None else query.since
+    groups: dict[tuple[int | None, str | None, str | None], list[UsageRow]] = {}
+    for (day, tenant, workflow_id), row in rows.items():
+        if since <= day <= until and query.tenant in (None, tenant) and query.workflow in (None, workflow_id):
+            group = {
+                "day": (day, None, None),
+                "tenant": (None, tenant, None),
+                "workflow": (None, tenant, workflow_id),
+            }[query.by]
+            groups.setdefault(group, []).append(row)
+    lines = [_sum_group(group, found) for group, found in groups.items()]
+    if query.by == "day":
+        lines.sort(key=lambda line: line.day or 0)
+    else:
+        lines.sort(key=lambda line: (-line.usage.wall_us, line.tenant, line.workflow_id))
+    total = _sum_group((None, None, None), [row for found in groups.values() for row in found])
+    return UsageReport(since=since, until=until, lines=lines[: query.limit], total=total)
+
+
+def _sum_group(group: tuple[int | None, str | None, str | None], rows: list[UsageRow]) -> UsageLine:
+    day, tenant, workflow_id = group
+    return UsageLine(
+        day=day,
+        tenant=tenant,
+        workflow_id=workflow_id,
+        executions=sum(row.executions for row in rows),
+        attempts=sum(row.attempts for row in rows),
+        usage=sum_usages(map(_usage, rows)),
+    )
+
+
+def _usage(row: UsageRow) -> Usage:
+    sums = (row.wall_us, row.cpu_us, row.memory_peak_bytes, row.bytes_in, row.bytes_out, row.calls)
+    elapsed, cpu, memory, bytes_in, bytes_out, calls = [min(int(each), USAGE_AMOUNT_MAX) for each in sums]
+    return Usage(elapsed, cpu, memory, bytes_in, bytes_out, calls)

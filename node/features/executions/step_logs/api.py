@@ -1,0 +1,165 @@
+"""/v1/executions/{id}/logs: what the steps of an execution printed and logged, at once or as it comes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Sequence
+from typing import Final
+
+from msgspec import json as msgspec_json
+
+from node.api.openapi.schema import COUNT, TEXT, TIME, Json, object_of, query, ref
+from node.api.requests.short_ids import execution_id_of
+from node.api.responses.event_streams import event_stream
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.api.shared.queries import GetHistory
+from node.authorization.permissions import Permission
+from node.caller import masked_reads
+from node.coordinator.engine import TERMINAL, ExecutionView
+from node.errors import Forbidden, NotFound, ThaiyyalError
+from node.features.executions.step_logs import gaps
+from node.features.executions.step_logs.background import StepLogService
+from node.features.executions.step_logs.lines import StepLine
+from node.features.executions.step_logs.render import line_object
+
+TAG: Final = "executions"
+
+lines_max: Final = 10_000
+"""Of one answer: an execution has hardly more (execution_bytes_max)."""
+_WAIT_S: Final = 30.0
+"""For the end of an execution that is followed; then it is asked for again, as the caller may read it no more."""
+
+
+@Route(
+    "GET /v1/executions/{id}/logs",
+    "getLogs",
+    Permission.READ,
+    {200: "Logs"},
+    parameters=(
+        query("step", TEXT, "Only lines of this step."),
+        query("limit", {"type": "integer", "minimum": 1, "maximum": 10_000}, "Only the last so many."),
+    ),
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def get_lines(call: Call) -> AnyReply:
+    """Get the output and log records of an execution's steps.
+
+    `omitted` counts the older lines that `limit` excludes. `missing` lists the reasons why lines may have been lost.
+    """
+    query = call.query()
+    limit = query.integer("limit", lines_max)
+    execution, step = await _authorized_execution(call), query.get("step")
+    gathered = await call.node.service(StepLogService).gather(execution.id)
+    lines, reasons = _filter_by_step(gathered.lines, step), gaps.reasons_for(gathered, execution.created_at)
+    if not lines and not reasons:
+        with masked_reads():
+            history = await call.call_leader(GetHistory(execution.id))
+        if gaps.has_lost_attempt(history, step):
+            reasons.append("attempt_lost")
+    document = {
+        "lines": [line_object(line) for line in await call.node.opening.texts(lines[-limit:])],
+        "omitted": max(len(lines) - limit, 0),
+        "missing": [{"reason": reason, "message": gaps.MESSAGES[reason]} for reason in reasons],
+    }
+    return Reply(as_json(document))
+
+
+@Route(
+    "GET /v1/executions/{id}/logs/live",
+    "followLogs",
+    Permission.READ,
+    {200: "LogLine"},
+    parameters=(query("step", TEXT, "Only lines of this step."),),
+    problems=(400, 404, 429, 503),
+    content="text/event-stream",
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def follow(call: Call) -> AnyReply:
+    """The same, live, as server-sent events `line`; the last event is `end`.
+
+    It comes some time after the end of the execution.
+    """
+    step = call.query().get("step")
+    return event_stream(
+        call, _stream(call, call.node.service(StepLogService), (await _authorized_execution(call)).id, step)
+    )
+
+
+async def _authorized_execution(call: Call) -> ExecutionView:
+    """The execution. Who may read it may read its lines: the engine is asked for it."""
+    execution_id = await execution_id_of(call)
+    with masked_reads():
+        return await call.node.engine.get(execution_id)
+
+
+async def _stream(
+    call: Call, logs: StepLogService, execution_id: str, step: str | None
+) -> AsyncGenerator[bytes, None]:
+    with masked_reads():
+        ended = asyncio.create_task(_wait_ended(call, execution_id), name="end of a followed execution")
+    loop = asyncio.get_running_loop()
+    try:
+        last_sent_at = loop.time()
+        async for lines in logs.follow(execution_id, ended):
+            if call.server.stopping.is_set():
+                return
+            found = await call.node.opening.texts(_filter_by_step(lines, step))
+            if found:
+                yield b"".join(
+                    [b"event: line\ndata: %b\n\n" % msgspec_json.encode(line_object(line)) for line in found]
+                )
+                last_sent_at = loop.time()
+            elif loop.time() - last_sent_at > call.node.settings.heartbeat_s:
+                yield b": still here\n\n"
+                last_sent_at = loop.time()
+        yield b"event: end\ndata: {}\n\n"
+    finally:
+        ended.cancel()
+        await asyncio.wait({ended})
+
+
+async def _wait_ended(call: Call, execution_id: str) -> None:
+    """A leader that changes meanwhile is no end."""
+    while True:
+        try:
+            if (await call.node.engine.get(execution_id, wait_s=_WAIT_S)).status in TERMINAL:
+                return
+        except (NotFound, Forbidden):
+            return
+        except ThaiyyalError:
+            await asyncio.sleep(1.0)
+
+
+def _filter_by_step(lines: Sequence[StepLine], step: str | None) -> Sequence[StepLine]:
+    return lines if step is None else [line for line in lines if line.step == step]
+
+
+SCHEMAS: Final[dict[str, Json]] = {
+    "LogLine": object_of(
+        {
+            "id": TEXT,
+            "time": TIME,
+            "step": TEXT,
+            "attempt": COUNT,
+            "stream": {"enum": ["stdout", "stderr", "log"]},
+            "text": TEXT,
+            "node": TEXT,
+            "path": {"type": "array", "items": COUNT},
+            "fields": {"type": "object"},
+        },
+        optional=("path", "fields"),
+    ),
+    "MissingLogs": object_of({"reason": {"enum": list(gaps.MESSAGES)}, "message": TEXT}),
+    "Logs": object_of(
+        {
+            "lines": {"type": "array", "items": ref("LogLine")},
+            "omitted": COUNT,
+            "missing": {"type": "array", "items": ref("MissingLogs")},
+        }
+    ),
+}

@@ -1,0 +1,501 @@
+"""Lines on their way: from this node's runners to the leader, from the leader to the other voters, to whoever reads.
+
+Every voter gets every line, so that any of them may be lost. One that was down lacks some; a reader asks them all.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import sqlite3
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, Self, TypeVar
+
+import msgspec
+
+from node.api.shared.step_refusals import StepRefusal
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.leader_watch import LeaderWatch
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.feature_levels import LEVEL, LEVEL_0_23
+from node.coordinator.state.store.history import HistoryReader
+from node.errors import StorageFull, ThaiyyalError, Unavailable
+from node.features.executions.step_logs.backup import (
+    COVERAGE,
+    LINES,
+    RECLASSIFIED,
+    install_logs,
+    record_missing_logs,
+)
+from node.features.executions.step_logs.gaps import combine_coverage
+from node.features.executions.step_logs.lines import (
+    COPY,
+    GATHER,
+    GATHER_COVERED,
+    PAGE,
+    PUT,
+    READ,
+    REFUSALS_SUFFIX,
+    GatheredStepLogs,
+    StepLine,
+    StepLogCoverage,
+    StepLogPage,
+    StepLogReadRequest,
+    StepLogReadResult,
+)
+from node.features.executions.step_logs.render import line_object
+from node.features.executions.step_logs.store import FILE_NAME, LINE_BYTES, StepLogSettings, StepLogStore
+from node.peers.rpc import PeerRpc
+from node.worker.messages import LogLine
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+CALL_TIMEOUT_S: Final = 5.0
+PEER_TIMEOUT_S: Final = 1.0
+"""Of what a voter asks the others within such a call: one that is down must not take all of its time."""
+REFUSALS_TIMEOUT_S: Final = 0.2
+"""The same for refusals: `why` is asked most when a voter is down."""
+RETRY_S: Final = 0.5
+DRAIN_S: Final = 0.5
+"""At a stop: for the last lines that steps have printed."""
+BATCH_BYTES_MAX: Final = 512 * 1024
+"""Of one message: one frame, and one short transaction."""
+FOLLOW_INTERVAL_S: Final = 0.3
+SETTLE_S: Final = 1.0
+"""After the end of an execution, for its last lines to arrive."""
+VOTE_CHECK_S: Final = 2.0
+"""The interval at which a node that has never voted checks whether it has become a voter."""
+DROP_NOTICES_MAX: Final = 1000
+"""Maximum executions that get a notice about dropped lines while the outbox is full."""
+_IDS_PER_FRAME: Final = 10_000
+_DROP_NOTICE: Final = (
+    "… (lines were dropped here, because the node could not send them to the leader in time)"
+)
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode_lines: Final = msgspec.msgpack.Decoder(list[StepLine]).decode
+_decode_gathered: Final = msgspec.msgpack.Decoder(GatheredStepLogs).decode
+_decode_page: Final = msgspec.msgpack.Decoder(StepLogPage).decode
+_decode_row: Final = msgspec.msgpack.Decoder(int).decode
+_decode_read_request: Final = msgspec.msgpack.Decoder(StepLogReadRequest).decode
+_decode_read_result: Final = msgspec.msgpack.Decoder(StepLogReadResult).decode
+
+
+class StepLogService(BackgroundService):
+    """Owner of the lines of one node. With a data directory it keeps those of the cluster."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """Raises sqlite3.Error, StoreDamaged."""
+        logs = cls(
+            node_id=node.node_id,
+            calls=node.calls,
+            watch=node.watch,
+            voters=node.voters,
+            data_dir=node.data_dir if node.coordinator is not None else None,
+            coordinator=node.coordinator,
+            level=node.level,
+        )
+        if node.coordinator is not None:
+            node.coordinator.scrub_callbacks.append(partial(logs.scrub, node.coordinator))
+        return logs
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        calls: PeerRpc,
+        watch: LeaderWatch,
+        voters: Callable[[], frozenset[str]],
+        data_dir: Path | None,
+        coordinator: Coordinator | None = None,
+        settings: StepLogSettings | None = None,
+        wall: Callable[[], float] = time.time,
+        level: Callable[[], int] = lambda: LEVEL,
+    ) -> None:
+        """`data_dir`: None on a node that holds no log. Raises sqlite3.Error, StoreDamaged."""
+        self._node_id = node_id
+        self._calls = calls
+        self._coordinator = coordinator  # it knows what is held
+        self._watch = watch
+        self._voters = voters
+        self._wall = wall
+        self._level = level
+        self._opened_at = wall()
+        self._notified: set[str] = set()  # executions with a notice about dropped lines in the outbox
+        self.settings = settings or StepLogSettings()
+        self._store = StepLogStore(data_dir / FILE_NAME, self.settings) if data_dir is not None else None
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="step-logs")
+        self._outbox: list[StepLine] = []
+        self._outbox_bytes = 0
+        self._has_pending = asyncio.Event()
+        self._sent = asyncio.Event()
+        self._sent.set()
+        self._number = int(
+            wall() * 1e6
+        )  # above those of earlier starts, as long as fewer than a million a second came
+        self._lines_total = self._dropped_total = 0
+        self._has_refusals = False  # in the outbox
+        if self._store is not None:
+            calls.serve(PUT, self._on_put)
+            calls.serve(COPY, self._on_copy)
+            calls.serve(READ, self._on_read)
+            calls.serve(GATHER, self._on_gather)
+            calls.serve(GATHER_COVERED, self._on_gather_covered)
+            calls.serve(PAGE, self._on_page)
+
+    async def close(self) -> None:
+        """Let go of the file. After `run` has ended."""
+        if self._store is not None:
+            await self._in_thread(self._store.close)
+            self._store = None
+        self._thread.shutdown(wait=False)
+
+    async def scrub(self, coordinator: Coordinator) -> None:
+        """Take off this disk what executions had printed before they were resealed, unless they are held. Raises
+        Unavailable while the history may still have records from before that, StorageFull."""
+        stores = coordinator.stores
+        if stores.gap is not None:
+            raise Unavailable(
+                "the history of this node is being copied from another voter; try again afterwards"
+            )
+        store, after = self._store, 0
+        if store is None:
+            return
+        try:
+            while page := await stores.read_history(
+                partial(HistoryReader.rewritten_after, after=after, limit=500)
+            ):
+                exempt = (
+                    await coordinator.retention_exempt_among([id for _, id, _ in page])
+                    if stores.exemptions()
+                    else ()
+                )
+                due = {id: at for _, id, at in page if id not in exempt}
+                await self._in_thread(partial(store.drop_unencrypted, due))
+                after = page[-1][0]
+            await self._in_thread(store.overwrite)
+        except (sqlite3.Error, OSError) as error:
+            raise Unavailable(f"logs.db could not be written anew: {error}; look at the disk") from error
+
+    def figures(self) -> dict[str, Any]:
+        """For the metrics."""
+        values = {"lines_total": self._lines_total, "dropped_total": self._dropped_total}
+        return values if self._store is None else {**values, "bytes": self._store.bytes}
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self._thread, work)
+
+    # ---- from the runners -------------------------------------------------------------------------------------
+
+    def on_step_logs(self, lines: Iterable[LogLine]) -> None:
+        """For the pool: steps have said this. What belongs to no attempt is only in the node's own log."""
+        now = self._wall()
+        for line in lines:
+            if line.execution_id is None:
+                continue
+            self._lines_total += 1
+            if self._outbox_bytes >= self.settings.outbox_bytes_max:
+                self._dropped_total += 1
+                if line.execution_id not in self._notified and len(self._notified) < DROP_NOTICES_MAX:
+                    self._notified.add(line.execution_id)
+                    notice = msgspec.structs.replace(line, text=_DROP_NOTICE, stream="stderr")
+                    self._enqueue(notice, line.execution_id, {}, now)
+                continue
+            self._enqueue(line, line.execution_id, line.fields, now)
+            if line.refusal is not None:
+                self._enqueue(line, line.execution_id + REFUSALS_SUFFIX, line.refusal, now)
+                self._has_refusals = True
+        if self._outbox:
+            self._sent.clear()
+            self._has_pending.set()
+
+    def _enqueue(self, line: LogLine, log_key: str, fields: dict[str, Any], now: float) -> None:
+        self._number += 1
+        self._outbox_bytes += len(line.text) + LINE_BYTES
+        self._outbox.append(
+            StepLine(
+                self._node_id,
+                self._number,
+                now,
+                log_key,
+                line.step,
+                line.path,
+                line.attempt,
+                line.stream,
+                line.text,
+                fields,
+            )
+        )
+
+    async def run(self) -> None:
+        """Send what comes, a moment's lines together. A part of the node that never ends."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._start_coverage())
+            await self._send_loop()
+
+    async def _start_coverage(self) -> None:
+        """Record when this node first becomes a voter, because it receives no lines before that."""
+        store, since = self._store, self._opened_at
+        if store is None:
+            return
+        while self._node_id not in self._voters():
+            since = self._wall()
+            await asyncio.sleep(VOTE_CHECK_S)
+        # A full disk must not stop the node. The next start tries again.
+        with contextlib.suppress(sqlite3.Error):
+            await self._in_thread(lambda: store.start_coverage(since))
+
+    async def _send_loop(self) -> None:
+        while True:
+            await self._has_pending.wait()
+            if not self._has_refusals:  # somebody is about to ask why
+                await asyncio.sleep(self.settings.send_interval_s)
+            while self._outbox:
+                batch = self._next_batch()
+                if not await self._send(batch):
+                    await asyncio.sleep(RETRY_S)
+                    continue
+                del self._outbox[: len(batch)]
+                self._outbox_bytes -= _size(batch)
+            self._has_refusals = False
+            self._notified.clear()
+            self._has_pending.clear()
+            self._sent.set()
+
+    def _next_batch(self) -> list[StepLine]:
+        size = 0
+        for count, line in enumerate(self._outbox):
+            size += len(line.text) + LINE_BYTES
+            if size > BATCH_BYTES_MAX and count:
+                return self._outbox[:count]
+        return self._outbox[:]
+
+    async def _send(self, batch: list[StepLine]) -> bool:
+        leader = self._watch.leader_id
+        if leader is None:
+            return False
+        try:
+            await self._calls.call(leader, PUT, _encode(batch), timeout_s=CALL_TIMEOUT_S)
+        except ThaiyyalError as error:
+            log.debug("lines were not taken", extra={"event": "steplogs.not_taken", "error": error.message})
+            return False
+        return True
+
+    async def drain(self, timeout_s: float = DRAIN_S) -> None:
+        """Until the last lines are sent, or the time is over."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._sent.wait()
+        except TimeoutError:
+            self._dropped_total += len(self._outbox)
+
+    # ---- to the voters ----------------------------------------------------------------------------------------
+
+    async def _on_put(self, caller: str, payload: bytes) -> bytes:
+        await self._on_copy(caller, payload)
+        await self._call_other_voters(COPY, payload)
+        return b""
+
+    async def _on_copy(self, caller: str, payload: bytes) -> bytes:
+        lines, store, now = _decode_lines(payload), self._store, self._wall()
+        if store is not None:
+            try:
+                await self._store_lines(store, lines, now)
+            except sqlite3.Error as error:
+                raise StorageFull(f"lines of steps cannot be written here: {error}") from error
+        return b""
+
+    async def _store_lines(self, store: StepLogStore, lines: list[StepLine], now: float) -> None:
+        coordinator = self._coordinator
+        if coordinator is None or not coordinator.stores.exemptions():
+            await self._in_thread(lambda: store.add(lines, now))
+        elif due := await self._in_thread(lambda: store.add_without_evicting(lines, now)):
+            exempt = await coordinator.retention_exempt_among(
+                [id.removesuffix(REFUSALS_SUFFIX) for id in due]
+            )
+            await self._in_thread(lambda: store.evict_except(due, exempt))
+
+    async def _call_other_voters(
+        self, method: str, payload: bytes, timeout_s: float = PEER_TIMEOUT_S
+    ) -> list[bytes]:
+        """The answers of the other voters, as far as they answer."""
+        others = sorted(self._voters() - {self._node_id})
+        waits_s = dict.fromkeys(others, timeout_s)
+        if (vicinity := self._watch.vicinity) is not None:
+            waits_s = {
+                other: timeout_s + vicinity.latency_allowance_s(other)
+                for other in others
+                if vicinity.reaches(other)
+            }
+        calls = [
+            self._calls.call(other, method, payload, timeout_s=wait_s) for other, wait_s in waits_s.items()
+        ]
+        responses = await asyncio.gather(*calls, return_exceptions=True)
+        for response in responses:
+            if isinstance(response, BaseException) and not isinstance(response, ThaiyyalError):
+                raise response
+        return [response for response in responses if isinstance(response, bytes)]
+
+    # ---- to readers -------------------------------------------------------------------------------------------
+
+    async def _on_read(self, caller: str, payload: bytes) -> bytes:
+        return _encode(await self._read_local(_decode_read_request(payload)))
+
+    async def _on_gather(self, caller: str, payload: bytes) -> bytes:
+        return _encode(_decode_gathered(await self._on_gather_covered(caller, payload)).lines)
+
+    async def _on_gather_covered(self, caller: str, payload: bytes) -> bytes:
+        if self._watch.is_standby():
+            raise Unavailable(f"node {self._node_id} is a standby, and is sent no lines")
+        return _encode(await self.gather(payload.decode()))
+
+    def _receives_lines(self) -> bool:
+        return self._store is not None and not self._watch.is_standby()
+
+    async def _gather_remotely(self, method: str, execution_id: str) -> bytes:
+        """By a voter of this region, else by the leader."""
+        payload, vicinity = execution_id.encode(), self._watch.vicinity
+        for gatherer in vicinity.replicas_here() if vicinity is not None else ():
+            with contextlib.suppress(Unavailable):
+                return await self._calls.call(gatherer, method, payload, timeout_s=CALL_TIMEOUT_S)
+        leader = await self._watch.wait(CALL_TIMEOUT_S)
+        return await self._calls.call(leader, method, payload, timeout_s=CALL_TIMEOUT_S)
+
+    async def _read_local(self, request: StepLogReadRequest) -> StepLogReadResult:
+        store = self._store
+        return (
+            await self._in_thread(lambda: store.read(request))
+            if store is not None
+            else StepLogReadResult([], request.after)
+        )
+
+    async def read(self, execution_id: str) -> list[StepLine]:
+        """Everything that is kept of an execution, in order. Raises Unavailable on a worker or standby that finds no
+        leader."""
+        return (await self.gather(execution_id)).lines
+
+    async def gather(self, execution_id: str) -> GatheredStepLogs:
+        """Return the lines as `read` does, with the facts from which gaps.py tells whether some are missing."""
+        if not self._receives_lines():
+            if self._level() < LEVEL_0_23:
+                return GatheredStepLogs(_decode_lines(await self._gather_remotely(GATHER, execution_id)))
+            return _decode_gathered(await self._gather_remotely(GATHER_COVERED, execution_id))
+        request = StepLogReadRequest(execution_id)
+        found = [await self._read_local(request)]
+        timeout_s = REFUSALS_TIMEOUT_S if execution_id.endswith(REFUSALS_SUFFIX) else PEER_TIMEOUT_S
+        found += map(_decode_read_result, await self._call_other_voters(READ, _encode(request), timeout_s))
+        return GatheredStepLogs(
+            merge_lines([each.lines for each in found]),
+            [each.coverage for each in found],
+            any(each.is_reclassified for each in found),
+            len(found) > len(self._voters()) // 2,
+        )
+
+    async def _on_page(self, caller: str, payload: bytes) -> bytes:
+        store = self._store
+        if store is None:
+            raise Unavailable(f"node {self._node_id} is stopping")
+        try:
+            return _encode(await self._in_thread(partial(store.page, _decode_row(payload), BATCH_BYTES_MAX)))
+        except sqlite3.Error as error:
+            raise Unavailable(f"the step logs of node {self._node_id} cannot be read: {error}") from error
+
+    install_logs = staticmethod(install_logs)
+    record_missing_logs = staticmethod(record_missing_logs)
+
+    async def backup_frames(self) -> AsyncIterator[tuple[str, list[Any]]]:
+        """Yield the step logs of all voters that respond as (table, rows). Raises Unavailable without a majority.
+
+        The leader alone may lack the lines from a time when it was down. Several voters can supply the same line.
+        A page without new lines is yielded as an empty frame, so that the stream does not fall silent.
+        """
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._sent.wait(), DRAIN_S)
+        store, voters = self._store, self._voters()
+        assert store is not None, "only the leader writes backups"
+        coverage: list[StepLogCoverage] = []
+        for voter in [self._node_id, *sorted(voters - {self._node_id})]:
+            try:
+                page = first = await self._page_of(voter, 0)
+                while page.lines:
+                    lines = page.lines
+                    if voter != self._node_id:
+                        lines = await self._in_thread(partial(store.missing_lines, lines))
+                    yield LINES, lines
+                    if page.row >= first.last_row:  # Steps that go on printing must not prolong the backup.
+                        break
+                    page = await self._page_of(voter, page.row)
+                coverage.append(page.coverage)
+            except ThaiyyalError:
+                if voter == self._node_id:
+                    raise
+        if len(coverage) <= len(voters) // 2:
+            raise Unavailable("most voters did not send their step logs; make the backup again")
+        after = ""
+        while ids := await self._in_thread(partial(store.reclassified, after, _IDS_PER_FRAME)):
+            yield RECLASSIFIED, ids
+            after = ids[-1]
+        yield COVERAGE, [combine_coverage(coverage)]
+
+    async def _page_of(self, voter: str, after: int) -> StepLogPage:
+        if voter == self._node_id:
+            return _decode_page(await self._on_page(voter, _encode(after)))
+        return _decode_page(await self._calls.call(voter, PAGE, _encode(after), timeout_s=CALL_TIMEOUT_S))
+
+    async def told_lines(self, execution_id: str, count_max: int) -> list[dict[str, Any]]:
+        """See KeepsLines."""
+        return [line_object(line) for line in (await self.read(execution_id))[-count_max:]]
+
+    async def refusals(self, execution_id: str) -> list[StepRefusal]:
+        """See KeepsRefusals. Those of this node's own steps are waited for."""
+        if self._has_refusals:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(SETTLE_S):
+                    await self._sent.wait()
+        found = []
+        for line in await self.read(execution_id + REFUSALS_SUFFIX):
+            line_fields = {"step": line.step, "attempt": line.attempt, "time": line.time, "text": line.text}
+            with contextlib.suppress(msgspec.ValidationError):  # the line that says that the rest is dropped
+                found.append(msgspec.convert(line.fields | line_fields, StepRefusal))
+        return found
+
+    async def follow(self, execution_id: str, ended: asyncio.Future[Any]) -> AsyncIterator[list[StepLine]]:
+        """Lines as they come, each once, until `ended` is done and the last ones have arrived. An empty list now and
+        then says that nothing has come."""
+        seen: set[tuple[str, int]] = set()
+        after = 0
+        is_last = False
+        lines = await self.read(execution_id)
+        while True:
+            fresh = [line for line in lines if (line.node, line.number) not in seen]
+            seen.update([(line.node, line.number) for line in fresh])
+            yield fresh
+            if is_last:
+                return
+            await asyncio.wait([ended], timeout=FOLLOW_INTERVAL_S)
+            if ended.done():
+                await asyncio.sleep(SETTLE_S)
+                is_last = True
+            if is_last or not self._receives_lines():
+                lines = await self.read(execution_id)
+            else:
+                found = await self._read_local(StepLogReadRequest(execution_id, after))
+                lines, after = merge_lines([found.lines]), found.row
+
+
+def merge_lines(copies: Sequence[Sequence[StepLine]]) -> list[StepLine]:
+    """Each line once, in order."""
+    lines = {(line.node, line.number): line for copy in copies for line in copy}
+    return sorted(lines.values(), key=lambda line: line.order)
+
+
+def _size(lines: Iterable[StepLine]) -> int:
+    return sum([len(line.text) + LINE_BYTES for line in lines])

@@ -1,0 +1,219 @@
+"""What the process asks for is carried out by the handlers of the HTTP API, for the caller of the request that it works
+on. So permissions, tenants, quotas, the audit log, sealed values and forwarding are those of the routes themselves."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import re
+from collections.abc import Callable, Coroutine, Mapping
+from functools import cache, partial
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+import msgspec
+from msgspec.structs import replace
+
+from node.api.change_requests.capture import CapturedCall
+from node.api.change_requests.replay import ReplayedRequest
+from node.api.connections import error_reply
+from node.api.requests.idempotency import idempotency_key_chars_max, idempotency_key_of
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import ApiRequest, ApiServer, Call
+from node.authorization.permissions import Permission
+from node.caller import acting_as
+from node.coordinator.state.feature_levels import GRAPHQL_LEVEL
+from node.errors import OutcomeUnknown, ThaiyyalError, TooLarge, Unavailable
+from node.features.graphql.background import GraphqlResolverService
+from node.features.graphql.cursors import cursor_of
+from node.features.graphql.queries import PollChanges
+from node.features.graphql.resolver import limits, messages
+from node.features.graphql.resolver.messages import (
+    CURSOR_OPERATION,
+    GraphqlJob,
+    JobDone,
+    OperationBatch,
+    OperationRequest,
+    SubscriptionSpec,
+)
+
+_PATH_PARAMETER: Final = re.compile(r"\{(\w+)\}")
+_FORWARDED_HEADERS: Final = (
+    "traceparent",
+    "tracestate",
+    "Host",
+    "User-Agent",
+)  # with a mutation, for its span
+_WAITS: Final = re.compile(r"(^|&)wait_s=")
+_KEY_CHARS_MAX: Final = idempotency_key_chars_max - 2
+_APPROVAL_LOCATION: Final = b"Location: /v1/decisions/"
+
+Work = Callable[[], Coroutine[Any, Any, None]]
+
+
+@Route("GET /v1/changes", "followChanges", Permission.READ, {200: ""}, resource="Some")
+async def get_changes_cursor(call: Call) -> AnyReply:
+    """For whoever may follow changes; it has no address of its own."""
+    call.check_level(GRAPHQL_LEVEL, "subscriptions to `changes`")
+    cursor = cursor_of(
+        call.node.service(GraphqlResolverService).cluster_id,
+        (await call.call_leader(PollChanges())).log_index,
+    )
+    return Reply(as_json({"cursor": cursor}))
+
+
+class _Routes(dict[str, Route]):
+    """Of one server, by their names."""
+
+
+def route_of(server: ApiServer, operation: str) -> Route:
+    """Raises KeyError."""
+    routes = server.singleton(_Routes)
+    if not routes:
+        routes |= {each.name: each for each in server.router.routes if not each.is_envelope}
+        routes[CURSOR_OPERATION] = get_changes_cursor
+    return routes[operation]
+
+
+def inner_call(call: Call, request: OperationRequest, headers: Mapping[str, str] | None = None) -> Call:
+    """As if the caller had sent it by itself."""
+    route = route_of(call.server, request.operation)
+    form, names = _path_of(route.path)
+    target = form.format(*[quote(part, safe="") for part in request.path])
+    if request.query:
+        target += f"?{request.query}"
+    kind = request.content_type if request.body else ""
+    stored = CapturedCall(
+        route.name, route.method, target, kind, request.body, tuple(headers.items()) if headers else ()
+    )
+    caller = call.caller
+    if caller.asks or request.wants_masks:
+        caller = replace(caller, asks="", wants_masks=caller.wants_masks or request.wants_masks)
+    sent = ReplayedRequest(stored, caller.request_id)
+    sent.remote = caller.address
+    return Call(
+        cast(ApiRequest, sent), route, dict(zip(names, request.path, strict=True)), call.server, caller
+    )
+
+
+@cache
+def _path_of(path: str) -> tuple[str, list[str]]:
+    return _PATH_PARAMETER.sub("{}", path), _PATH_PARAMETER.findall(path)
+
+
+class GraphqlApiBridge:
+    """Of one job. `statuses`: those of all replies that were no success. `mutations`: how many were begun."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self.statuses: set[int] = set()
+        self.mutations = 0
+        self._bytes = 0
+
+    async def resolve(self, job: GraphqlJob) -> JobDone | SubscriptionSpec:
+        """Raises Unavailable when the process is lost, and OutcomeUnknown when that was behind a mutation."""
+        call = self._call
+        job = replace(job, request_id=call.caller.request_id)
+        try:
+            outcome = await call.node.service(GraphqlResolverService).run_job(
+                job, self._run_batch, call.server.document
+            )
+        except Unavailable as error:
+            if not self.mutations:
+                raise
+            raise OutcomeUnknown(f"{self.mutations} of the mutations have run, and {error.message}") from None
+        if self.mutations and isinstance(outcome, JobDone) and outcome.results[0].data == b"null":
+            errors = msgspec.json.decode(outcome.results[0].errors)
+            advice = f"{self.mutations} of the mutations have run, and no later one; look by a query before you repeat."
+            errors[0]["extensions"]["what_to_do"] = advice
+            return replace(outcome, results=[replace(outcome.results[0], errors=msgspec.json.encode(errors))])
+        return outcome
+
+    async def _run_batch(self, batch: OperationBatch) -> list[messages.OperationReply]:
+        replies: list[messages.OperationReply | None] = [None] * len(batch.requests)
+
+        async def run_request(index: int) -> None:
+            replies[index] = self._as_message(await self._reply(batch.requests[index]))
+
+        if batch.timeout_s is None or batch.timeout_s > 0:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(batch.timeout_s):
+                    if len(replies) == 1:
+                        with acting_as(self._call.caller):
+                            await run_request(0)
+                    else:
+                        await self._run_concurrently(
+                            batch.requests, [partial(run_request, at) for at in range(len(replies))]
+                        )
+        if None in replies:
+            text = f"this was not read within the {limits.query_s_max:g} s of a query (limit: query_s_max)"
+            late = self._as_message(self._error_reply(ApiError("too_slow", text)))
+            return [late if each is None else each for each in replies]
+        return cast(list[messages.OperationReply], replies)
+
+    async def _run_concurrently(self, requests: list[OperationRequest], works: list[Work]) -> None:
+        """Those that wait for something hold no other back."""
+        waits = [_WAITS.search(each.query) is not None for each in requests]
+        if not any(waits):
+            await self._call.node.engine.together(works)
+            return
+        async with asyncio.TaskGroup() as tasks:
+            for work in itertools.compress(works, waits):
+                tasks.create_task(work(), name="graphql.waits")
+            await self._call.node.engine.together(
+                [work for work, it in zip(works, waits, strict=True) if not it]
+            )
+
+    async def _reply(self, request: OperationRequest) -> AnyReply:
+        call = self._call
+        try:
+            if request.mutation < 0:
+                return await self._read(request)
+            if request.mutation:
+                await call.server.guard.charge_extra_request(call.credentials)
+            inner = inner_call(call, request, self._headers(request))
+        except ThaiyyalError as error:
+            return self._error_reply(error)
+        self.mutations += 1
+        return await call.server.dispatch_inner(inner)
+
+    async def _read(self, request: OperationRequest) -> AnyReply:
+        """Raises TooLarge, also for what was asked for before the limit was reached."""
+        if self._bytes <= limits.read_bytes_max:
+            reply = await self._call.server.dispatch_inner(inner_call(self._call, request))
+            if self._bytes <= limits.read_bytes_max:
+                return reply
+        raise TooLarge(
+            f"the query has read {self._bytes} bytes (limit: read_bytes_max={limits.read_bytes_max})"
+        )
+
+    def _headers(self, request: OperationRequest) -> dict[str, str]:
+        """Of a mutation. Raises ApiError."""
+        given = self._call.request.headers
+        headers = {name: given[name] for name in _FORWARDED_HEADERS if name in given}
+        key = idempotency_key_of(self._call, None) if self._call.request.method == "POST" else None
+        if key is not None and not request.has_key:
+            if len(key) > _KEY_CHARS_MAX:
+                raise invalid_value(
+                    "Idempotency-Key", f"has up to {_KEY_CHARS_MAX} characters here: `/0` is added"
+                )
+            key = f"{key}/{request.mutation}"
+            is_bare = re.fullmatch(r"[!#-~]+", key) is not None
+            headers["Idempotency-Key"] = key if is_bare else '"{}"'.format(re.sub(r'(["\\])', r"\\\1", key))
+        return headers
+
+    def _error_reply(self, error: ThaiyyalError) -> Reply:
+        return error_reply(error, self._call.caller.request_id)
+
+    def _as_message(self, reply: AnyReply) -> messages.OperationReply:
+        if not isinstance(reply, Reply):  # the node stops
+            reply = self._error_reply(Unavailable("the node has given no answer"))
+        self._bytes += len(reply.body)
+        if reply.status >= 400:
+            self.statuses.add(reply.status)
+        return messages.OperationReply(
+            reply.status, reply.body, reply.status == 202 and _APPROVAL_LOCATION in reply.headers
+        )

@@ -1,0 +1,82 @@
+"""Errors as an answer has them: with the `code` and `what_to_do` of the HTTP API in `extensions`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from graphql import GraphQLError, Node
+
+Json = dict[str, Any]
+
+_PROBLEM_FIELDS: Final = (
+    *("what_to_do", "limit", "retry_after_s", "leader_id", "elsewhere", "problems"),
+    *("last_event", "exact_until", "position"),
+)
+_MESSAGE_CHARS_MAX: Final = 1000  # of graphql-core's, which quote what was sent
+
+
+class GraphqlFailure(Exception):
+    """A field has no value, or a document is refused."""
+
+    def __init__(
+        self, code: str, message: str, what_to_do: str = "", *, status: int = 0, **more: Any
+    ) -> None:
+        """`status`: of the HTTP API's answer, where there was one."""
+        super().__init__(message)
+        self.code = code
+        self.message = message
+        self.status = status
+        self.extensions: Json = {"code": code, "what_to_do": what_to_do, **more}
+
+    def to_json(self, request_id: str, nodes: Sequence[Node] = (), path: Sequence[str | int] = ()) -> Json:
+        """An entry of `errors`."""
+        entry: Json = {**GraphQLError(self.message, nodes or None, path=path or None).formatted}
+        return entry | {"extensions": {**self.extensions, "request_id": request_id}}
+
+
+class DocumentRejectedError(Exception):
+    """Nothing of a document runs."""
+
+    def __init__(self, reasons: Sequence[tuple[GraphqlFailure, GraphQLError | None]]) -> None:
+        """Each with what knows its place in the text."""
+        super().__init__()
+        self.reasons = reasons
+
+    def to_json(self, request_id: str) -> list[Json]:
+        """All of `errors`."""
+        entries = [failure.to_json(request_id) for failure, _ in self.reasons]
+        for entry, (_, error) in zip(entries, self.reasons, strict=True):
+            if error is not None and error.locations:
+                entry["locations"] = [each.formatted for each in error.locations[:10]]
+        return entries
+
+
+def failure_from_problem(problem: Mapping[str, Any]) -> GraphqlFailure:
+    """What a route has answered."""
+    more = {name: problem[name] for name in _PROBLEM_FIELDS if name in problem}
+    return GraphqlFailure(problem["code"], problem["detail"], status=problem["status"], **more)
+
+
+def invalid_document(*errors: GraphQLError) -> DocumentRejectedError:
+    """What graphql-core has found."""
+    advice = "Correct it; `thaiyyal-node graphql --schema` and the console's page API show what can be asked."
+    return DocumentRejectedError(
+        [
+            (GraphqlFailure("document_invalid", each.message[:_MESSAGE_CHARS_MAX], advice), each)
+            for each in errors
+        ]
+    )
+
+
+def too_large(
+    found: str, limit: str, bound: int, what_to_do: str, value: int | None = None
+) -> GraphqlFailure:
+    """`found`: what is too much, in words; `value`: as a number."""
+    more: Json = {} if value is None else {"found": value}
+    return GraphqlFailure("too_large", f"{found} (limit: {limit}={bound})", what_to_do, limit=limit, **more)
+
+
+def reject_document(failure: GraphqlFailure) -> DocumentRejectedError:
+    """For what has no place in the text."""
+    return DocumentRejectedError([(failure, None)])

@@ -1,0 +1,115 @@
+"""What makes the schema a subgraph of Apollo Federation, with executions and workflows as entities; and its text."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from graphql import (
+    DirectiveLocation,
+    GraphQLArgument,
+    GraphQLDirective,
+    GraphQLField,
+    GraphQLList,
+    GraphQLNonNull,
+    GraphQLScalarType,
+    GraphQLSchema,
+    GraphQLString,
+    GraphQLUnionType,
+    print_schema,
+)
+
+from node.features.graphql.resolver.failures import GraphqlFailure, Json
+from node.features.graphql.resolver.fields import (
+    TYPE,
+    FieldResolver,
+    ResolverContext,
+    ResolverGenerator,
+    field_of,
+)
+from node.features.graphql.resolver.relations import SchemaRelations
+from node.features.graphql.resolver.types import GraphqlTypeRegistry
+
+_VERSION: Final = "https://specs.apollo.dev/federation/v2.9"  # later ones are refused by some routers
+_ENTITIES: Final = ("Execution", "Workflow")
+
+_HEAD: Final = f"""\
+schema @link(url: "{_VERSION}", import: ["@key", "@shareable"]) {{
+  query: Query
+  mutation: Mutation
+  subscription: Subscription
+}}
+"""
+
+
+def directives() -> list[GraphQLDirective]:
+    """Those that the text uses: it can be read by tools that know nothing of federation."""
+    imports = GraphQLList(GraphQLScalarType("link__Import"))
+    fields = GraphQLNonNull(GraphQLScalarType("federation__FieldSet"))
+    on_types = [DirectiveLocation.OBJECT, DirectiveLocation.INTERFACE]
+    link = {"url": GraphQLArgument(GraphQLNonNull(GraphQLString)), "import": GraphQLArgument(imports)}
+    return [
+        GraphQLDirective("link", [DirectiveLocation.SCHEMA], link, is_repeatable=True),
+        GraphQLDirective("key", on_types, {"fields": GraphQLArgument(fields)}, is_repeatable=True),
+        GraphQLDirective(
+            "shareable", [DirectiveLocation.OBJECT, DirectiveLocation.FIELD_DEFINITION], is_repeatable=True
+        ),
+    ]
+
+
+def query(
+    types: GraphqlTypeRegistry, relations: SchemaRelations, text: Callable[[], str]
+) -> dict[str, GraphQLField]:
+    """The fields that a router asks for."""
+
+    def read(_: Any, context: ResolverContext) -> ResolverGenerator[list[Any]]:
+        entities = [_entity(each) for each in context.arguments["representations"]]
+        responses = yield [
+            relations.request_factories[kind](id, context.selected.selection_for(kind))
+            for kind, id in entities
+        ]
+        return [
+            {**found, TYPE: kind}
+            if not isinstance(found, GraphqlFailure)
+            else None
+            if found.code == "not_found"
+            else found
+            for (kind, _), found in zip(entities, responses, strict=True)
+        ]
+
+    service = types.object("_Service", {"sdl": field_of(GraphQLString, FieldResolver(get=lambda *_: text()))})
+    representations = GraphQLNonNull(GraphQLList(GraphQLNonNull(GraphQLScalarType("_Any"))))
+    return {
+        "_service": field_of(GraphQLNonNull(service), FieldResolver(get=lambda *_: {})),
+        "_entities": field_of(
+            GraphQLNonNull(
+                GraphQLList(GraphQLUnionType("_Entity", [relations.execution, relations.workflow]))
+            ),
+            FieldResolver(read=read, size=lambda given: len(given["representations"])),
+            arguments={"representations": GraphQLArgument(representations)},
+        ),
+    }
+
+
+def _entity(given: Json) -> tuple[str, str]:
+    """Raises Failure."""
+    if (
+        not isinstance(given, dict)
+        or given.get(TYPE) not in _ENTITIES
+        or not isinstance(given.get("id"), str)
+    ):
+        raise GraphqlFailure(
+            "invalid_value",
+            f"representations: each has an `id`, and the `__typename` {' or '.join(_ENTITIES)}",
+            "Compose the supergraph of this node's schema.",
+        )
+    return given[TYPE], given["id"]
+
+
+def print_sdl(schema: GraphQLSchema) -> str:
+    """As `schema.graphql` has it. graphql-core prints no directives where they are used."""
+    text = print_schema(schema)
+    uses = {f"type {name} implements Node": '@key(fields: "id")' for name in _ENTITIES}
+    for head, directive in (uses | {"type PageInfo": "@shareable"}).items():
+        text = text.replace(f"\n{head} {{", f"\n{head} {directive} {{")
+    return f"{_HEAD}\n{text}\n"

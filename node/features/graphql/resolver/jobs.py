@@ -1,0 +1,202 @@
+"""From a job of the node to its end. No I/O, and the clock is an argument."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Generator
+from typing import Any, Final
+
+import msgspec
+from graphql import OperationDefinitionNode, OperationType
+
+from node.features.graphql.resolver import limits
+from node.features.graphql.resolver.execution import GraphqlExecutor, QueryAbortedError
+from node.features.graphql.resolver.failures import (
+    DocumentRejectedError,
+    GraphqlFailure,
+    Json,
+    reject_document,
+    too_large,
+)
+from node.features.graphql.resolver.fields import SelectedField, TypeSelection
+from node.features.graphql.resolver.messages import (
+    ChangeBatch,
+    GraphqlJob,
+    GraphqlResult,
+    JobDone,
+    OperationBatch,
+    OperationReply,
+    SubscriptionSpec,
+)
+from node.features.graphql.resolver.plan import DocumentCache, GraphqlPlan, ParsedDocument, cost_of
+from node.features.graphql.resolver.subscriptions import CHANGE_LIST_SIZE, POLLED_FIELDS
+
+JobGenerator = Generator[OperationBatch, list[OperationReply], JobDone | SubscriptionSpec]
+
+changed_objects_max: Final = 2000
+"""Of one message of `changes`, however little is selected of each."""
+_CHANGE_LIST_FIELDS: Final = frozenset(
+    {"executions", "deadLetters", "deadLettersGone", "workflows", "workflowsGone"}
+)
+_RUNTIME_STATUS_FIELDS: Final = frozenset({"status", "steps", "why"})
+_encode: Final = msgspec.json.Encoder().encode
+
+
+def run_job(documents: DocumentCache, job: GraphqlJob, clock: Callable[[], float]) -> JobGenerator:
+    """Raises only for a fault of ours."""
+    try:
+        document = documents.read(job.text)
+        if job.mode == "check":
+            document.check()
+            return JobDone(job.job, [GraphqlResult()])
+        operation = document.operation(job.operation)
+        if operation.operation is OperationType.MUTATION and job.mode == "read":
+            raise reject_document(
+                GraphqlFailure("method_not_allowed", "a mutation is not run by GET", "Send it by POST.")
+            )
+        plan = document.plan(operation, _variables(job, document, operation))
+        if plan.kind is OperationType.SUBSCRIPTION and job.news is None and not job.items:
+            return _subscribed(job, plan)
+    except DocumentRejectedError as error:
+        errors = _encode(error.to_json(job.request_id))
+        return JobDone(job.job, [GraphqlResult(errors=errors, refusal=error.reasons[0][0].code)])
+    try:
+        if job.news is not None:
+            executor = yield from _run(job, plan, msgspec.structs.asdict(job.news), clock)
+            return _changes_message(job, job.news, plan, executor)
+        results = []
+        for root in map(msgspec.json.decode, job.items or [b"null"]):
+            results.append(_result(plan, (yield from _run(job, plan, root, clock))))
+        return JobDone(job.job, results)
+    except QueryAbortedError as error:
+        return abort_job(job, error.failure, plan.cost)
+
+
+def abort_job(job: GraphqlJob, failure: GraphqlFailure, cost: int | None = None) -> JobDone:
+    """In the middle."""
+    return JobDone(job.job, [GraphqlResult(b"null", _encode([failure.to_json(job.request_id)]), cost)])
+
+
+def _variables(job: GraphqlJob, document: ParsedDocument, operation: OperationDefinitionNode) -> Json:
+    """The node has seen to it that they are an object. Raises Refused."""
+    size = len(job.variables)
+    if operation.operation is OperationType.SUBSCRIPTION and size > limits.subscription_bytes_max:
+        found, advice = f"the variables have {size} bytes", "Send only those that the subscription uses."
+        raise reject_document(
+            too_large(found, "subscription_bytes_max", limits.subscription_bytes_max, advice, size)
+        )
+    try:
+        given: Json = msgspec.json.decode(job.variables or b"null") or {}
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise reject_document(
+            GraphqlFailure("document_invalid", f"variables: {error}", "Correct the value.")
+        ) from None
+    if size * limits.tokens_max > limits.variables_bytes_max:
+        document.check_variables(operation, given)
+    return given
+
+
+def _run(
+    job: GraphqlJob, plan: GraphqlPlan, root: Any, clock: Callable[[], float]
+) -> Generator[OperationBatch, list[OperationReply], GraphqlExecutor]:
+    executor = GraphqlExecutor(plan, job.request_id, clock)
+    run, replies = executor.run(root), None
+    while True:
+        try:
+            requests, timeout_s = run.send(replies)  # type: ignore[arg-type]
+        except StopIteration:
+            return executor
+        replies = yield OperationBatch(job.job, requests, timeout_s)
+
+
+def _result(plan: GraphqlPlan, executor: GraphqlExecutor) -> GraphqlResult:
+    """Raises TooMuch."""
+    limit = "answer_bytes_max", limits.answer_bytes_max, "Ask for less at once, or without big values."
+    try:
+        data = _encode(executor.data)
+    except MemoryError:  # a big value that was read once may stand in thousands of places
+        raise QueryAbortedError(too_large("the answer would have hundreds of megabytes", *limit)) from None
+    if len(data) > limits.answer_bytes_max:
+        raise QueryAbortedError(too_large(f"the answer has {len(data)} bytes", *limit, len(data)))
+    return GraphqlResult(data, _encode(executor.errors) if executor.errors else b"", plan.cost)
+
+
+# ---- subscriptions --------------------------------------------------------------------------------------------
+
+
+def _subscribed(job: GraphqlJob, plan: GraphqlPlan) -> SubscriptionSpec:
+    [stream] = plan.root.fields
+    given = {name: str(value) for name, value in plan.arguments[id(stream)].items() if value is not None}
+    outline = (stream.key, stream.name, sorted(each for each in given.items() if each[0] != "after"))
+    key = hashlib.sha256(repr((outline, _outline(plan, stream))).encode()).digest()
+    if stream.name != "changes":
+        return SubscriptionSpec(job.job, stream.name, key, given)  # type: ignore[arg-type]
+    fields = stream.selection_for("Changes").fields
+    selected = {each.name for each in fields}
+    executions = [each.selection_for("Execution") for each in fields if each.name == "executions"]
+    if any(field.name in _RUNTIME_STATUS_FIELDS for selection in executions for field in selection.fields):
+        selected.add("status")
+    object_cost = sum(
+        1 + cost_of(plan, selection)
+        for each in fields
+        if each.name in _CHANGE_LIST_FIELDS
+        for selection in each.selections.values()
+    )
+    objects_max = min(max(limits.cost_max // max(object_cost, 1), CHANGE_LIST_SIZE), changed_objects_max)
+    return SubscriptionSpec(job.job, "changes", key, given, frozenset(selected), objects_max)
+
+
+def _outline(plan: GraphqlPlan, selected: SelectedField) -> list[Any]:
+    """All that its answer depends on, however the document says it."""
+    return [
+        (name, each.key, each.name, plan.arguments.get(id(each)), _outline(plan, each))
+        for name, selection in selected.selections.items()
+        for each in selection.fields
+    ]
+
+
+def _changes_message(
+    job: GraphqlJob, news: ChangeBatch, plan: GraphqlPlan, executor: GraphqlExecutor
+) -> JobDone:
+    """Of `changes`. Raises TooMuch."""
+    [stream] = plan.root.fields
+    if executor.data is None:
+        return JobDone(job.job, [_result(plan, executor)], news.seen)
+    selection, out = stream.selection_for("Changes"), executor.data[stream.key]
+    seen = _deduplicate_polled(news, selection, out, executor)
+    executor.errors += [each.to_json(job.request_id) for each in executor.omitted[: limits.errors_max]]
+    if is_missed := news.missed or bool(executor.omitted):
+        keys = [each.key for each in selection.fields if each.name == "missed"]
+        out.update(dict.fromkeys(keys, True))
+        if not keys:  # it is never left out in silence
+            failure = GraphqlFailure(
+                "missed", "changes before this message are not told", "Ask for what you show again."
+            )
+            executor.errors.append(failure.to_json(job.request_id))
+    has_news = seen != news.seen or any(
+        out[each.key] for each in selection.fields if each.name in _CHANGE_LIST_FIELDS
+    )
+    return JobDone(
+        job.job,
+        [_result(plan, executor)],
+        seen,
+        has_news or is_missed or bool(executor.errors),
+        bool(executor.omitted),
+    )
+
+
+def _deduplicate_polled(
+    news: ChangeBatch, selection: TypeSelection, out: Json, executor: GraphqlExecutor
+) -> dict[str, bytes]:
+    """See `Done.seen`. What is as it was in the message before is taken out of this one."""
+    seen = dict(news.seen)
+    for name in POLLED_FIELDS.keys() & news.looks:
+        keys = [each.key for each in selection.fields if each.name == name]
+        statuses = [each.status for each, path in executor.failures if len(path) == 2 and path[1] in keys]
+        if statuses:
+            seen |= {name: b""} if statuses[0] == 403 else {}
+            continue
+        seen[name] = hashlib.sha256(_encode([out[key] for key in keys])).digest()
+        if seen[name] == news.seen.get(name):
+            out.update(dict.fromkeys(keys))
+    return seen

@@ -1,0 +1,357 @@
+"""From the text of a document to what is to be done: read and validated by graphql-core, then written out as a tree
+without fragments, within the limits. Nothing has run when a document is refused."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from functools import lru_cache
+from types import SimpleNamespace
+from typing import Any, Final
+
+import msgspec
+from graphql import (
+    DocumentNode,
+    FragmentDefinitionNode,
+    GraphQLError,
+    GraphQLField,
+    GraphQLObjectType,
+    GraphQLSchema,
+    GraphQLSyntaxError,
+    Lexer,
+    OperationDefinitionNode,
+    OperationType,
+    Source,
+    TokenKind,
+    VariableNode,
+    Visitor,
+    get_argument_values,
+    get_named_type,
+    get_nullable_type,
+    get_variable_values,
+    is_abstract_type,
+    is_composite_type,
+    is_list_type,
+    parse,
+    separate_operations,
+    validate,
+    visit,
+)
+from graphql.execution.collect_fields import FieldDetails, FragmentDetails, collect_fields, collect_subfields
+from graphql.execution.values import VariableValues
+
+from node.features.graphql.resolver import limits
+from node.features.graphql.resolver.failures import (
+    GraphqlFailure,
+    Json,
+    invalid_document,
+    reject_document,
+    too_large,
+)
+from node.features.graphql.resolver.fields import FieldResolver, SelectedField, TypeSelection
+
+_CACHED_DOCUMENTS_MAX: Final = 256  # read and validated; up to half a megabyte each
+_CACHED_TREES_MAX: Final = 4  # of one document
+_ERRORS_MAX: Final = 20
+_PLAIN: Final[dict[str, type]] = {
+    **dict.fromkeys(("String", "ID", "DateTime", "Date"), str),
+    "Long": int,
+    "Float": float,
+    "Boolean": bool,
+}
+_BRACKETS_MAX: Final = 64  # in each other, those of values too: the parser calls itself for each
+_NESTING: Final = {
+    TokenKind.BRACE_L: 1,
+    TokenKind.BRACKET_L: 1,
+    TokenKind.BRACE_R: -1,
+    TokenKind.BRACKET_R: -1,
+}
+_SIZES: Final = {"first", "last"}
+_SMALLER_QUERY_ADVICE: Final = "Ask for less at once: in several queries, or with a smaller `first`."
+
+
+@dataclass(slots=True)
+class GraphqlPlan:
+    """One operation with its variables. `arguments` are by the `id` of each `Selected` that has any."""
+
+    kind: OperationType
+    root: TypeSelection
+    arguments: dict[int, Json]
+    cost: int = 0
+    wait_s: float = 0.0
+    """The longest that it asks to wait."""
+
+
+class ParsedDocument:
+    """One that is valid. Any thread may ask it."""
+
+    def __init__(self, schema: GraphQLSchema, tree: DocumentNode) -> None:
+        self._schema = schema
+        self._operations = [each for each in tree.definitions if isinstance(each, OperationDefinitionNode)]
+        self._fragments = {
+            each.name.value: FragmentDetails(each)
+            for each in tree.definitions
+            if isinstance(each, FragmentDefinitionNode)
+        }
+        self._ast = tree
+        self._trees: dict[tuple[Any, ...], TypeSelection] = {}
+
+    def plan(self, operation: OperationDefinitionNode, given: Json) -> GraphqlPlan:
+        """Raises Refused."""
+        variables = get_variable_values(
+            self._schema, operation.variable_definitions or (), given, _ERRORS_MAX
+        )
+        if isinstance(variables, list):
+            raise invalid_document(*variables)
+        try:
+            plan = GraphqlPlan(operation.operation, self._tree(operation, variables), {})
+            _bind_arguments(plan, plan.root, variables)
+        except GraphQLError as error:
+            raise invalid_document(error) from None
+        plan.cost = cost_of(plan, plan.root)
+        if plan.cost > limits.cost_max:
+            found = (
+                f"the query costs {plan.cost}: the `first` of lists in lists are multiplied, and what is computed "
+                f"from a recording counts as {limits.COMPUTED_COST}"
+            )
+            raise reject_document(
+                too_large(found, "cost_max", limits.cost_max, _SMALLER_QUERY_ADVICE, plan.cost)
+            )
+        return plan
+
+    def check_variables(self, operation: OperationDefinitionNode, given: Json) -> None:
+        """A short document could make gigabytes of one big variable. Raises Refused."""
+        uses = _VariableUseCounter()
+        visit(separate_operations(self._ast)[operation.name.value if operation.name else ""], uses)
+        size = sum(
+            len(msgspec.json.encode(given[name])) * uses.counts[name] for name in given.keys() & uses.counts
+        )
+        if size > limits.variables_bytes_max:
+            found = f"the variables have {size} bytes, each as often as it is used"
+            advice = "Ask in several queries; upload a big value once, by `PUT /v1/payloads`."
+            raise reject_document(
+                too_large(found, "variables_bytes_max", limits.variables_bytes_max, advice, size)
+            )
+
+    def check(self) -> None:
+        """The limits that do not depend on variables. Raises Refused."""
+        for operation in self._operations:
+            names = [each.variable.name.value for each in operation.variable_definitions or ()]
+            self._expand(operation, VariableValues({}, dict.fromkeys(names, False)))
+
+    def operation(self, name: str | None) -> OperationDefinitionNode:
+        """That which is meant. Raises Refused."""
+        named = {each.name.value: each for each in self._operations if each.name is not None}
+        if name in named:
+            return named[name]
+        if not name and len(self._operations) == 1:
+            return self._operations[0]
+        problem = f"has no operation {name[:100]!r}" if name else "has several operations"
+        advice = (
+            f"Name one in `operationName`: {', '.join(named)}." if named else "Leave `operationName` out."
+        )
+        raise reject_document(GraphqlFailure("document_invalid", f"the document {problem}", advice))
+
+    def _tree(self, operation: OperationDefinitionNode, variables: VariableValues) -> TypeSelection:
+        """It depends on no variables but those of @skip and @include."""
+        flags = [
+            (name, value) for name, value in variables.coerced.items() if value is None or type(value) is bool
+        ]
+        key = (id(operation), *flags)
+        if (tree := self._trees.get(key)) is None:
+            if len(self._trees) >= _CACHED_TREES_MAX:
+                self._trees = {}
+            tree = self._trees[key] = self._expand(operation, variables)
+        return tree
+
+    def _expand(self, operation: OperationDefinitionNode, variables: VariableValues) -> TypeSelection:
+        return _FragmentExpander(self._schema, self._fragments, operation, variables).root()
+
+
+class _VariableUseCounter(Visitor):
+    """How often each variable is used."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.counts: Counter[str] = Counter()
+
+    def enter_variable(self, node: VariableNode, key: object, *_: object) -> None:
+        self.counts[node.name.value] += key != "variable"  # there it is declared
+
+
+class DocumentCache:
+    """Those that were read last. Any thread may ask."""
+
+    def __init__(self, schema: GraphQLSchema) -> None:
+        self.schema = schema
+        self.read = lru_cache(_CACHED_DOCUMENTS_MAX)(self._read)
+
+    def _read(self, text: str) -> ParsedDocument:
+        """Raises Refused."""
+        if (size := len(text.encode())) > limits.document_bytes_max:
+            advice = "Send values as variables, and only the operation that is to run."
+            found = f"the document has {size} bytes"
+            raise reject_document(
+                too_large(found, "document_bytes_max", limits.document_bytes_max, advice, size)
+            )
+        try:
+            _check_tokens(text)
+            tree = parse(text, allow_empty_selection_sets=False)
+            errors = validate(self.schema, tree, max_errors=_ERRORS_MAX)
+        except GraphQLSyntaxError as error:
+            raise invalid_document(error) from None
+        if [each.message for each in errors] == ["Validation aborted."]:  # all that graphql-core says of it
+            found = "its fragments are over 100 levels deep, or it selects one field hundreds of times"
+            raise reject_document(
+                GraphqlFailure(
+                    "document_invalid", f"the document cannot be checked: {found}", _SMALLER_QUERY_ADVICE
+                )
+            )
+        if errors:
+            raise invalid_document(*errors)
+        return ParsedDocument(self.schema, tree)
+
+
+def _check_tokens(text: str) -> None:
+    """Raises Refused, GraphQLSyntaxError."""
+    lexer, count, depth, deepest = Lexer(Source(text)), 0, 0, 0
+    while (kind := lexer.advance().kind) is not TokenKind.EOF:
+        count += 1
+        depth += _NESTING.get(kind, 0)
+        deepest = max(deepest, depth)
+    if count > limits.tokens_max:
+        advice = "Send values as variables, and ask in several queries."
+        raise reject_document(
+            too_large(f"the document has {count} tokens", "tokens_max", limits.tokens_max, advice, count)
+        )
+    if deepest > _BRACKETS_MAX:
+        advice = "Ask in several queries, and send values as variables."
+        found = f"the document is {deepest} levels deep"
+        raise reject_document(too_large(found, "depth_max", limits.depth_max, advice, deepest))
+
+
+class _FragmentExpander:
+    """One operation, while its fragments are written out."""
+
+    def __init__(
+        self,
+        schema: GraphQLSchema,
+        fragments: dict[str, FragmentDetails],
+        operation: OperationDefinitionNode,
+        variables: VariableValues,
+    ) -> None:
+        self._schema = schema
+        self._operation = operation
+        self._context = (schema, fragments, variables)
+        self._fields = self._aliases = self._depth = 0
+
+    def root(self) -> TypeSelection:
+        """Raises Refused, GraphQLError."""
+        kind = self._schema.get_root_type(self._operation.operation)
+        assert kind is not None, "the schema has all three"
+        root = self._expand_selection(kind, collect_fields(*self._context, kind, self._operation)[0], 1)
+        mutations = [
+            each for each in root.fields if kind is self._schema.mutation_type and each.resolver.read
+        ]
+        for found, limit, bound, words in (
+            (self._depth, "depth_max", limits.depth_max, "is {} levels deep"),
+            (self._aliases, "aliases_max", limits.aliases_max, "has {} aliases"),
+            (len(mutations), "mutations_max", limits.mutations_max, "has {} mutations"),
+        ):
+            if found > bound:
+                advice = "Send them in several documents; `startExecutions` starts up to 1,000."
+                text = f"the document {words.format(found)}"
+                raise reject_document(
+                    too_large(
+                        text,
+                        limit,
+                        bound,
+                        advice if limit == "mutations_max" else _SMALLER_QUERY_ADVICE,
+                        found,
+                    )
+                )
+        return root
+
+    def _expand_selection(
+        self, kind: GraphQLObjectType, fields: dict[str, list[FieldDetails]], depth: int
+    ) -> TypeSelection:
+        selected = [self._expand_field(kind, key, details, depth) for key, details in fields.items()]
+        selection = TypeSelection(kind, selected)
+        loader = kind.extensions.get("whole")
+        selection.detail_loader = (
+            loader if loader is not None and not loader.props.isdisjoint(selection.props) else None
+        )
+        return selection
+
+    def _expand_field(
+        self, parent: GraphQLObjectType, key: str, details: list[FieldDetails], depth: int
+    ) -> SelectedField:
+        name = details[0].node.name.value
+        self._fields += 1
+        self._aliases += key != name
+        self._depth = max(self._depth, depth)
+        if self._fields > limits.fields_max:
+            text = f"with its fragments written out, the document has over {limits.fields_max} fields"
+            raise reject_document(too_large(text, "fields_max", limits.fields_max, _SMALLER_QUERY_ADVICE))
+        definition = self._schema.get_field(parent, name)
+        assert definition is not None, "the document is valid"
+        resolver = definition.extensions.get("how") or self._introspection_resolver(parent, definition)
+        selected = SelectedField(key, name, definition, [each.node for each in details], resolver, {})
+        named: Any = get_named_type(definition.type)
+        if is_composite_type(named):
+            # Tools ask for `ofType` nine levels deep, and it never gives more than one.
+            below = depth if name == "ofType" else depth + 1
+            kinds: Any = self._schema.get_possible_types(named) if is_abstract_type(named) else [named]
+            for kind in kinds:
+                fields = collect_subfields(*self._context, self._operation, kind, details)[0]
+                selected.selections[kind.name] = self._expand_selection(kind, fields, below)
+        elif (
+            resolver.get is None
+            and resolver.read is None
+            and not is_list_type(get_nullable_type(definition.type))
+        ):
+            selected.plain = _PLAIN.get(named.name)
+        return selected
+
+    def _introspection_resolver(self, parent: GraphQLObjectType, definition: GraphQLField) -> FieldResolver:
+        """By graphql-core's own resolvers."""
+        info, resolve = SimpleNamespace(schema=self._schema, parent_type=parent), definition.resolve
+        assert resolve is not None, "all other fields have their `How`"
+        return FieldResolver(get=lambda found, arguments: resolve(found, info, **arguments), size=lambda _: 0)
+
+
+def _bind_arguments(plan: GraphqlPlan, selection: TypeSelection, variables: VariableValues) -> None:
+    """Raises GraphQLError."""
+    for selected in selection.fields:
+        if selected.definition.args:
+            given = get_argument_values(selected.definition, selected.nodes[0], variables)
+            for name in _SIZES & given.keys():
+                default = selected.definition.args[name].default
+                if given[name] is None and default is not None:
+                    given[name] = default.value
+                elif (given[name] or 0) < 0:
+                    raise GraphQLError(
+                        f"Argument '{name}' is {given[name]}; it cannot be below 0.", selected.nodes
+                    )
+            plan.arguments[id(selected)] = given
+            plan.wait_s = max(plan.wait_s, given.get("wait_s") or 0.0)
+        for below in selected.selections.values():
+            _bind_arguments(plan, below, variables)
+
+
+def cost_of(plan: GraphqlPlan, selection: TypeSelection) -> int:
+    """Of one object: how many objects its fields may bring. What is a part of it costs nothing by itself."""
+    cost = 0
+    for selected in selection.fields:
+        resolver, given = selected.resolver, plan.arguments.get(id(selected), {})
+        below = max([cost_of(plan, each) for each in selected.selections.values()], default=0)
+        is_read = resolver.read is not None or "first" in selected.definition.args
+        if resolver.size is not None:
+            size = resolver.size(given)
+        else:
+            default_size = (
+                limits.LIST_SIZE if is_list_type(get_nullable_type(selected.definition.type)) else 1
+            )
+            size = next((given[name] for name in _SIZES if given.get(name) is not None), default_size)
+        cost += max(size, 1) * (is_read * resolver.cost + below)
+    return cost

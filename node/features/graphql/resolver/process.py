@@ -1,0 +1,202 @@
+"""The process: one thread reads the node's messages, and each piece of a job between two of them runs in a thread of
+its own. So one that computes without end holds up no other, and is stopped by an exception that is raised in its
+thread.
+
+    python -m node.graphql.process NODE_PID SOCKET
+
+It ends when the node closes the socket, and when its memory is full: the node starts another one.
+"""
+
+from __future__ import annotations
+
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Imports create almost no garbage. The end of this file enables the collector again.
+
+import contextlib
+import ctypes
+import os
+import socket
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+from typing import IO, Final
+
+import msgspec
+from graphql import assert_valid_schema
+
+from node.features.graphql.resolver import limits
+from node.features.graphql.resolver.failures import GraphqlFailure
+from node.features.graphql.resolver.jobs import JobGenerator, abort_job, run_job
+from node.features.graphql.resolver.messages import (
+    CancelGraphqlJob,
+    FromProcess,
+    GraphqlJob,
+    LoadOpenApi,
+    OperationBatch,
+    OperationReply,
+    ResolverReady,
+    ToProcess,
+)
+from node.features.graphql.resolver.plan import DocumentCache
+from node.features.graphql.resolver.schema import schema_of
+from node.framing import HEAD_BYTES, encode_frame
+from thaiyyal.host.limits import confine, keep_memory_private
+
+threads_max: Final = 96
+"""More than one caller has jobs at once (node/features/graphql/background.py)."""
+_STACK_BYTES: Final = 2 * 1024 * 1024
+_FINAL_SLICE_S: Final = 1.0
+"""For what has come when the time is over: the rest of the answer stands."""
+_WATCH_S: Final = 0.2
+_NICE: Final = 5  # the node and its steps go first
+
+_decode: Final = msgspec.msgpack.Decoder(ToProcess).decode
+
+
+class _DeadlineExceeded(BaseException):
+    """Its time is over."""
+
+
+@dataclass(slots=True)
+class _RunningJob:
+    job: GraphqlJob
+    generator: JobGenerator
+    deadline: float
+
+
+class ResolverServer:
+    """Owner of the jobs of one socket."""
+
+    def __init__(self, link: socket.socket, start_job: Callable[[GraphqlJob], JobGenerator]) -> None:
+        self._connection = link
+        self._start_job = start_job
+        self._jobs: dict[int, _RunningJob] = {}
+        self._threads = ThreadPoolExecutor(threads_max, thread_name_prefix="job")
+        self._write_lock = threading.Lock()
+        self._watchdog_lock = threading.Lock()
+        self._thread_deadlines: dict[int, float] = {}
+        """Until when each thread may."""
+        self._has_ended = threading.Event()
+
+    def serve(self, messages: IO[bytes]) -> None:
+        """Until the node has closed its end."""
+        threading.Thread(target=self._watchdog, name="watch", daemon=True).start()
+        self._send(ResolverReady())
+        while (message := receive(messages)) is not None:
+            if isinstance(message, GraphqlJob):
+                running = _RunningJob(
+                    message, self._start_job(message), time.monotonic() + limits.query_s_max
+                )
+                self._jobs[message.job] = running
+                self._threads.submit(self._run_slice, running, None)
+            elif isinstance(message, CancelGraphqlJob):
+                self._jobs.pop(message.job, None)
+            elif (
+                not isinstance(message, LoadOpenApi) and (waiting := self._jobs.get(message.job)) is not None
+            ):
+                self._threads.submit(self._run_slice, waiting, message.replies)
+        self._has_ended.set()
+
+    def _run_slice(self, running: _RunningJob, replies: list[OperationReply] | None) -> None:
+        """*(thread)* One piece of a job."""
+        try:
+            message = self._resume_with_deadline(running, replies)
+            if isinstance(message, OperationBatch):
+                running.deadline = 0.0 if message.timeout_s is None else time.monotonic() + message.timeout_s
+            else:
+                self._jobs.pop(running.job.job, None)
+            with contextlib.suppress(OSError):  # the node has gone
+                self._send(message)
+        except MemoryError:
+            os._exit(1)
+
+    def _resume_with_deadline(
+        self, running: _RunningJob, replies: list[OperationReply] | None
+    ) -> FromProcess:
+        now, thread = time.monotonic(), threading.get_ident()
+        until = max(running.deadline or now + limits.query_s_max, now + _FINAL_SLICE_S)
+        try:
+            try:
+                self._thread_deadlines[thread] = min(until, now + limits.query_s_max)
+                return running.generator.send(replies)  # type: ignore[arg-type]
+            finally:
+                with self._watchdog_lock:
+                    self._thread_deadlines.pop(thread, None)
+                    _raise_in(thread, None)
+        except StopIteration as end:
+            return end.value  # type: ignore[no-any-return]
+        except _DeadlineExceeded:
+            text = f"the query was stopped after {limits.query_s_max:g} s (limit: query_s_max)"
+            return abort_job(
+                running.job, GraphqlFailure("too_slow", text, "Ask for less at once.", limit="query_s_max")
+            )
+        except MemoryError:
+            raise
+        except Exception as error:  # the edge of a job; the error's text may have a user's value
+            trace = "".join(traceback.format_tb(error.__traceback__))
+            text = "the node met an unexpected error and logged it under this request id"
+            advice = "Repeat it; if it stays, report the request id and the node's log."
+            done = abort_job(running.job, GraphqlFailure("internal", text, advice))
+            return msgspec.structs.replace(done, fault=f"{trace}{type(error).__name__}")
+
+    def _watchdog(self) -> None:
+        """*(thread)*"""
+        while not self._has_ended.wait(_WATCH_S):
+            with self._watchdog_lock:
+                for thread, until in list(self._thread_deadlines.items()):
+                    if until <= time.monotonic():
+                        del self._thread_deadlines[thread]
+                        _raise_in(thread, _DeadlineExceeded)
+
+    def _send(self, message: FromProcess) -> None:
+        data = encode_frame(message)
+        with self._write_lock:
+            self._connection.sendall(data)
+
+
+def _raise_in(thread: int, kind: type[BaseException] | None) -> None:
+    """At its next instruction of Python; None takes back what has not been raised yet."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), kind and ctypes.py_object(kind))
+
+
+def receive(messages: IO[bytes]) -> ToProcess | None:
+    """Blocks. None: the node has closed its end."""
+    try:
+        head = messages.read(HEAD_BYTES)
+        data = messages.read(size := int.from_bytes(head, "big"))
+    except ConnectionError:
+        return None
+    return None if len(head) < HEAD_BYTES or len(data) < size else _decode(data)
+
+
+def main() -> None:
+    """See above."""
+    confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=limits.memory_bytes_max, open_files_max=64)
+    keep_memory_private()
+    os.nice(_NICE)
+    threading.stack_size(_STACK_BYTES)
+    connection = socket.socket(fileno=int(sys.argv[2]))
+    connection.setblocking(True)
+    messages = connection.makefile("rb")
+    first = receive(messages)
+    if isinstance(first, LoadOpenApi):
+        documents = DocumentCache(schema_of(msgspec.json.decode(first.openapi)))
+        assert_valid_schema(documents.schema)
+        gc.freeze()
+        gc.set_threshold(50_000, 20, 50)
+        with contextlib.suppress(MemoryError):
+            ResolverServer(connection, partial(run_job, documents, clock=time.monotonic)).serve(messages)
+    os._exit(0)  # threads that compute are not waited for
+
+
+if __name__ == "__main__":
+    gc.freeze()
+    gc.enable()
+    main()

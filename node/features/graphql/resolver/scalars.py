@@ -1,0 +1,74 @@
+"""What GraphQL has no type for."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Final
+
+from graphql import GraphQLError, GraphQLScalarType, StringValueNode, ValueNode, value_from_ast_untyped
+from graphql.pyutils import inspect
+
+
+def _long(value: Any) -> int:
+    if type(value) is float and value.is_integer():
+        value = int(value)
+    if type(value) is not int or not -(1 << 63) <= value < 1 << 63:
+        raise GraphQLError(f"Long is a whole number of up to 64 bits, not {inspect(value)}")
+    return value
+
+
+def _text(value: Any) -> str:
+    if type(value) is not str:
+        raise GraphQLError(
+            f'a time or a date is a text, such as "2026-01-31T12:00:00Z", not {inspect(value)}'
+        )
+    return value
+
+
+def _parse_string_literal(node: ValueNode) -> str:
+    return _text(node.value if isinstance(node, StringValueNode) else [value_from_ast_untyped(node)])
+
+
+def _identity(value: Any) -> Any:
+    return value
+
+
+def _parse_value_literal(node: ValueNode) -> Any:
+    value = value_from_ast_untyped(node)
+    pending = [value]
+    while pending:
+        each = pending.pop()
+        if type(each) is float and not math.isfinite(each):  # JSON would have null for it
+            raise GraphQLError('a number is too big; in a variable, {"$float": "+Inf"} stands for infinity')
+        pending += each.values() if type(each) is dict else each if type(each) is list else ()
+    return value
+
+
+LONG: Final = GraphQLScalarType(
+    "Long",
+    description="A whole number that may be too big for `Int`. In JSON it is a number.",
+    coerce_output_value=_long,
+    coerce_input_value=_long,
+    coerce_input_literal=lambda node: _long(value_from_ast_untyped(node)),
+)
+VALUE: Final = GraphQLScalarType(
+    "Value",
+    description='Any JSON of the HTTP API, with `{"$float": "NaN"}` and `{"$payload": …}`, and keys as they are.',
+    coerce_output_value=_identity,
+    coerce_input_value=_identity,
+    coerce_input_literal=_parse_value_literal,
+)
+DATE_TIME: Final = GraphQLScalarType(
+    "DateTime",
+    description="A time with its zone (RFC 3339), such as `2026-01-31T12:00:00.000Z`.",
+    coerce_output_value=_text,
+    coerce_input_value=_text,
+    coerce_input_literal=_parse_string_literal,
+)
+DATE: Final = GraphQLScalarType(
+    "Date",
+    description="A day, such as `2026-01-31`.",
+    coerce_output_value=_text,
+    coerce_input_value=_text,
+    coerce_input_literal=_parse_string_literal,
+)

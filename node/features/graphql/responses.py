@@ -1,0 +1,50 @@
+"""Answers of GraphQL as they are sent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from node.api.responses.problems import problem_object
+from node.errors import ThaiyyalError
+from node.features.graphql.resolver.messages import GraphqlResult
+
+_PROBLEM_FIELDS: Final = ("code", "what_to_do", "limit", "retry_after_s", "problems")
+
+
+class SubscriptionMessage(NamedTuple):
+    """Of a subscription. `cursor`: what goes on behind it, as `after`; "": nothing does."""
+
+    body: bytes
+    cursor: str = ""
+
+
+class GraphqlRejection(Exception):
+    """Nothing runs, and the client is told so by an answer of GraphQL."""
+
+    def __init__(self, problem: Mapping[str, Any], request_id: str) -> None:
+        """`problem`: as the HTTP API has it."""
+        super().__init__()
+        extensions = {name: problem[name] for name in _PROBLEM_FIELDS if name in problem} | {
+            "request_id": request_id
+        }
+        errors = msgspec.json.encode([{"message": problem["detail"], "extensions": extensions}])
+        self.result = GraphqlResult(errors=errors, refusal=problem["code"])
+
+
+def rejection_for(error: ThaiyyalError, request_id: str) -> GraphqlRejection:
+    """For an error of the node."""
+    return GraphqlRejection(problem_object(error), request_id)
+
+
+def encode_response(result: GraphqlResult, cursor: str = "") -> bytes:
+    """JSON, on one line."""
+    parts = [b'"data":%b' % result.data] if result.data else []
+    if result.errors:
+        parts.append(b'"errors":%b' % result.errors)
+    if result.cost is not None:
+        cursor_field = b',"cursor":"%b"' % cursor.encode() if cursor else b""
+        parts.append(b'"extensions":{"cost":%d%b}' % (result.cost, cursor_field))
+    return b"{%b}" % b",".join(parts)

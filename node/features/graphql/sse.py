@@ -1,0 +1,52 @@
+"""The transport graphql-sse, with a connection for each operation. A stream that ends without `complete` is to be asked
+for again; the `id` of a message is its cursor, so `Last-Event-ID` goes on behind it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Final
+
+from node.api.responses.replies import StreamReply
+from node.api.server import Call
+from node.errors import ThaiyyalError
+from node.features.graphql.dispatch import SubscriptionStream
+from node.features.graphql.resolver.messages import GraphqlResult
+from node.features.graphql.responses import encode_response
+
+EVENT_STREAM: Final = "text/event-stream"
+_COMPLETE: Final = b"event: complete\ndata:\n\n"
+
+
+def stream_of(call: Call, found: GraphqlResult | SubscriptionStream) -> StreamReply:
+    """One answer, or many."""
+    reply = StreamReply(_parts(call, found), content_type=f"{EVENT_STREAM}; charset=utf-8")
+    reply.keep_alive = (
+        True  # after `Connection: close`, `fetch` of Node.js takes a broken stream for a whole one
+    )
+    return reply
+
+
+async def _parts(call: Call, found: GraphqlResult | SubscriptionStream) -> AsyncIterator[bytes]:
+    if isinstance(found, GraphqlResult):
+        yield b"event: next\ndata: %b\n\n%b" % (encode_response(found), _COMPLETE)
+        return
+    loop = asyncio.get_running_loop()
+    async with contextlib.aclosing(found):
+        yield b": subscribed\n\n"
+        sent_at = loop.time()
+        try:
+            async for message in found:
+                if message is not None:
+                    yield b"id: %b\nevent: next\ndata: %b\n\n" % (message.cursor.encode(), message.body)
+                elif loop.time() - sent_at >= call.node.settings.heartbeat_s:
+                    yield b": still here\n\n"
+                else:
+                    continue
+                sent_at = loop.time()
+        except ThaiyyalError as error:
+            yield b": %b\n\n" % " ".join(error.message.split()).encode(errors="replace")
+            # Some clients take a stream that ends well for one that is complete.
+            raise ConnectionResetError("the subscriber is to ask again") from None
+    yield _COMPLETE

@@ -1,0 +1,68 @@
+"""The turns at importing. Each file has a process of its own, so nothing of it stays, and an idle node has none."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, Self
+
+import msgspec
+
+from node import helper_process
+from node.cluster.background import BackgroundService, NodeContext
+from node.errors import Overloaded, TooLarge, Unavailable
+from node.features.importers.messages import ImportJob, ImportResponse
+from node.framing import encode_frame
+
+processes_max: Final = 2
+imports_max: Final = 8
+"""That run or wait; one more is refused."""
+imports_of_caller_max: Final = 4
+import_s_max: Final = 60.0
+answer_bytes_max: Final = 64 * 1024 * 1024
+
+
+class ImportService(BackgroundService):
+    """Owner of the processes, each for as long as its request lasts."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """Nothing is started yet."""
+        return cls()
+
+    def __init__(self) -> None:
+        self._process_slots = asyncio.Semaphore(processes_max)
+        self._callers: list[str] = []
+
+    async def import_file(self, job: ImportJob, *, who: str) -> ImportResponse:
+        """Raises Overloaded, TooLarge, Unavailable."""
+        wait = "are under way at this node; ask again in a moment"
+        if self._callers.count(who) >= imports_of_caller_max:
+            raise Overloaded(
+                f"{imports_of_caller_max} imports of yours {wait}", limit="imports_of_caller_max"
+            )
+        if len(self._callers) >= imports_max:
+            raise Overloaded(f"{imports_max} imports {wait}", limit="imports_max")
+        self._callers.append(who)
+        try:
+            async with self._process_slots:
+                return await _run_in_subprocess(job)
+        finally:
+            self._callers.remove(who)
+
+
+async def _run_in_subprocess(job: ImportJob) -> ImportResponse:
+    process = await helper_process.start_helper(f"{__package__}.computing")
+    try:
+        async with asyncio.timeout(import_s_max):
+            await helper_process.send_frame(process, encode_frame(job))
+            response = await helper_process.receive_frame(process, answer_bytes_max, what="the import")
+    except TimeoutError:
+        text = (
+            f"the file was not imported within {import_s_max:g} s (import_s_max): use `thaiyyal-node import`"
+        )
+        raise TooLarge(text) from None
+    except (EOFError, ConnectionError):
+        raise Unavailable("the process that imported the file has ended; see the node's log") from None
+    finally:
+        await helper_process.kill_helper(process)
+    return msgspec.msgpack.decode(response, type=ImportResponse)

@@ -1,0 +1,44 @@
+"""The process that imports one file for a node, with bounds on its memory. The node ends it."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import Final
+
+import msgspec
+
+from node.features.importers.converters.pipeline import import_source
+from node.features.importers.converters.report import NotImportable
+from node.features.importers.messages import ImporterReady, ImportJob, ImportResponse
+from node.framing import read_from_node, write_to_node
+from thaiyyal.host.limits import confine
+
+memory_bytes_max: Final = 2 * 1024**3
+
+
+def _run_job(job: ImportJob) -> ImportResponse:
+    try:
+        imported = import_source(job.content, job.name, job.engine)
+        body = {**msgspec.structs.asdict(imported), "whole": imported.is_complete}
+        for key in ("constructs", "to_make"):  # with the fields that are empty
+            body[key] = [msgspec.structs.asdict(each) for each in body[key]]
+        return ImportResponse(msgspec.json.encode(body) + b"\n")
+    except NotImportable as error:
+        return ImportResponse(refusal=str(error))
+    except MemoryError:
+        return ImportResponse(
+            refusal="it needs more memory than a node gives to an import: use `thaiyyal-node import`"
+        )
+
+
+def main() -> None:
+    """Its argument is the id of the node's process."""
+    confine(parent_pid=int(sys.argv[1]), address_space_bytes_max=memory_bytes_max, open_files_max=64)
+    os.nice(5)  # steps of executions, and the node itself, go first
+    write_to_node(ImporterReady())
+    write_to_node(_run_job(msgspec.msgpack.decode(read_from_node(), type=ImportJob)))
+
+
+if __name__ == "__main__":
+    main()

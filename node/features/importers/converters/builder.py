@@ -1,0 +1,193 @@
+"""What every importer writes with: ids, steps, edges, and the report beside them."""
+
+from __future__ import annotations
+
+import json
+import re
+import unicodedata
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any, Final
+
+from node.features.importers.converters.report import (
+    ImportedConstruct,
+    ImportPrerequisite,
+    ImportResult,
+    NotImportable,
+    Tree,
+    Verdict,
+    failing_step,
+    schedule_path,
+)
+
+ID_CHARS_MAX: Final = 60
+STEPS_MAX: Final = 10_000
+"""Of one workflow, as `validate` has it."""
+WORKFLOWS_MAX: Final = 1000
+TOTAL_STEPS_MAX: Final = 100_000
+
+_EXPRESSION_KEYWORDS: Final = frozenset({"true", "false", "null", "and", "or", "not", "in"})
+_CAMEL_CASE_BOUNDARY: Final = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})")
+
+
+class UniqueNameGenerator:
+    """Gives each name once: small letters, digits and `between`, beginning with a letter."""
+
+    def __init__(self, separator: str = "_", fallback_prefix: str = "step") -> None:
+        self._separator, self._fallback_prefix = separator, fallback_prefix
+        self._last: dict[str, int] = {}
+
+    def new(self, name_hint: object) -> str:
+        """`Get HTTPOrders` is `get_http_orders`, then `get_http_orders_2`."""
+        letters = unicodedata.normalize("NFKD", str(name_hint)[: 4 * ID_CHARS_MAX])
+        spaced = _CAMEL_CASE_BOUNDARY.sub(
+            " ", "".join(each for each in letters if not unicodedata.combining(each))
+        )
+        stem = self._separator.join(re.findall("[a-z0-9]+", spaced.casefold()))
+        if not stem[:1].isalpha() or stem in _EXPRESSION_KEYWORDS:
+            stem = self._fallback_prefix + self._separator + stem
+        name = stem = stem[:ID_CHARS_MAX].rstrip(self._separator)
+        while name in self._last:
+            self._last[stem] += 1
+            name = f"{stem}{self._separator}{self._last[stem]}"
+        self._last[name] = 1
+        return name
+
+
+class ImportBuilder:
+    """One import in the making. Raises NotImportable beyond its bounds."""
+
+    def __init__(self, engine: str) -> None:
+        self.imported = ImportResult(engine)
+        self.steps_count = 0
+        self._workflow_ids = UniqueNameGenerator("-", "workflow")
+        self._prerequisite_indexes: dict[tuple[str, str], int] = {}  # in `to_make`
+        self._connection_names = UniqueNameGenerator("-", "connection")
+        self._connections: dict[str, str] = {}
+
+    def workflow(self, wish: object, **keys: Any) -> FlowBuilder:
+        """A new one, with an id like `wish`. The first is the main one. `keys`: such as `name` and `inputs`."""
+        if len(self.imported.workflows) >= WORKFLOWS_MAX:
+            raise NotImportable(f"it would make more than {WORKFLOWS_MAX:,} workflows: import it in parts")
+        flow = FlowBuilder(self, self._workflow_ids.new(wish), keys)
+        self.imported.workflows[flow.id] = flow.tree
+        return flow
+
+    def connection_name(self, name_hint: str, *identity: object) -> str:
+        """The same for the same arguments, and for no others: names that differ may have the same letters a to z."""
+        key = repr((name_hint, identity))
+        if key not in self._connections:
+            self._connections[key] = self._connection_names.new(name_hint)
+        return self._connections[key]
+
+    def require(self, prerequisite: ImportPrerequisite) -> None:
+        """Said once, however often it is needed."""
+        listed, key = self.imported.to_make, (prerequisite.kind, prerequisite.name)
+        if (index := self._prerequisite_index(key)) is None:
+            self._prerequisite_indexes[key] = len(listed)
+            listed.append(prerequisite)
+        elif prerequisite.type and not listed[index].type:
+            listed[index] = prerequisite
+
+    def connection_type(self, name: str) -> str:
+        """Return the type of a listed connection, or an empty string if it has none yet."""
+        index = self._prerequisite_index(("connection", name))
+        return "" if index is None else self.imported.to_make[index].type
+
+    def _prerequisite_index(self, key: tuple[str, str]) -> int | None:
+        listed = self.imported.to_make
+        index = self._prerequisite_indexes.get(key, len(listed))
+        return index if index < len(listed) and (listed[index].kind, listed[index].name) == key else None
+
+
+class FlowBuilder:
+    """One workflow in the making, of level 2. `tree` is its JSON, and `steps` has its steps by their ids."""
+
+    def __init__(self, builder: ImportBuilder, workflow_id: str, keys: Tree) -> None:
+        self.builder = builder
+        self.id = workflow_id
+        self.tree: Tree = {"language": 2, "workflow_id": workflow_id, **keys, "nodes": [], "edges": []}
+        self.steps: dict[str, Tree] = {}
+        self._ids = UniqueNameGenerator()
+        self._edges: set[tuple[str, str, str]] = set()
+
+    def new_id(self, name_hint: object) -> str:
+        """One that no other step has or gets, and that expressions name as `node.ID`."""
+        return self._ids.new(name_hint)
+
+    def put(self, step_id: str, type: str, data: Tree | None = None, **keys: Any) -> str:
+        """Adds a step under an id from `new_id`. `keys`: such as `policy`, `position` and `_source`."""
+        assert step_id not in self.steps
+        self.builder.steps_count += 1
+        if len(self.steps) >= STEPS_MAX or self.builder.steps_count > TOTAL_STEPS_MAX:
+            raise NotImportable(
+                f"it would make more than {STEPS_MAX:,} steps in a workflow, or {TOTAL_STEPS_MAX:,} in all: "
+                "import it in parts"
+            )
+        step = self.steps[step_id] = {"id": step_id, "type": type, "data": data or {}, **keys}
+        self.tree["nodes"].append(step)
+        return step_id
+
+    def step(
+        self,
+        name_hint: object,
+        type: str,
+        data: Tree | None = None,
+        *,
+        after: str = "",
+        port: str = "",
+        **keys: Any,
+    ) -> str:
+        """Adds a step, behind the `port` of the step `after` if that is given. Returns its id."""
+        step_id = self.put(self.new_id(name_hint), type, data, **keys)
+        if after:
+            self.edge(after, step_id, port)
+        return step_id
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """An exception takes away the steps and edges that were added within, and what they need."""
+        nodes, edges, to_make = self.tree["nodes"], self.tree["edges"], self.builder.imported.to_make
+        counts = len(nodes), len(edges), len(to_make)
+        try:
+            yield
+        except Exception:
+            for step in nodes[counts[0] :]:
+                del self.steps[step["id"]]
+            for edge in edges[counts[1] :]:
+                self._edges.remove((edge["source"], edge["target"], edge.get("sourceHandle", "")))
+            del nodes[counts[0] :], edges[counts[1] :], to_make[counts[2] :]
+            raise
+
+    def edge(self, source: str, target: str, port: str = "") -> None:
+        """The same edge twice is one."""
+        if (source, target, port) not in self._edges:
+            self._edges.add((source, target, port))
+            handle = {"sourceHandle": port} if port else {}
+            self.tree["edges"].append({"source": source, **handle, "target": target})
+
+    def schedule(
+        self, definition: Tree, about: str = "It starts the workflow.", *, is_trigger: bool = False
+    ) -> ImportPrerequisite:
+        """Writes the file of one that starts it. Returns what is then to be made, for `needs`."""
+        files, name, number = self.builder.imported.files, self.id, 1
+        while schedule_path(name) in files:
+            number += 1
+            name = f"{self.id}-{number}"
+        text = json.dumps({"workflow": self.id, **definition}, indent=2, ensure_ascii=False)
+        files[schedule_path(name)] = text + "\n"
+        return ImportPrerequisite("trigger" if is_trigger else "schedule", name, about)
+
+    def report(
+        self, name: str, kind: str, verdict: Verdict, how: str = "", steps: Iterable[str] = ()
+    ) -> None:
+        self.builder.imported.constructs.append(
+            ImportedConstruct(name, kind, verdict, how, self.id, tuple(steps))
+        )
+
+    def add_placeholder(self, name: str, kind: str, reason: str, original: Any, *, step_id: str = "") -> str:
+        """Adds the step that fails in its place, without edges, and reports it. Returns its id."""
+        step = failing_step(step_id or self.new_id(name), f"{name} is not carried over. {reason}", original)
+        step_id = self.put(step["id"], step["type"], step["data"], _source=original)
+        self.report(name, kind, "not_carried_over", reason, [step_id])
+        return step_id

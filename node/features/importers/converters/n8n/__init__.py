@@ -1,0 +1,196 @@
+"""Workflows of n8n: one of ours for each trigger. A node's items are a list that one step gives to the next.
+
+`exports.py` checks the file, `graph.py` orders its nodes, `wiring.py` joins their steps, and `kinds.py` names what
+makes the steps of each type. What is JavaScript stays so, with the functions of `runtime.js` around it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from node.features.importers.converters.builder import FlowBuilder, ImportBuilder
+from node.features.importers.converters.n8n.assembler import N8nWorkflowAssembler
+from node.features.importers.converters.n8n.exports import (
+    N8nConnection,
+    N8nExport,
+    N8nNode,
+    UnsupportedN8nNodeError,
+    parse_exports,
+    raw_workflows,
+)
+from node.features.importers.converters.n8n.graph import N8nGraph
+from node.features.importers.converters.n8n.node_builder import connection_for
+from node.features.importers.converters.n8n.node_types import N8nConverters, build_converters
+from node.features.importers.converters.n8n.placeholders import connection_name
+from node.features.importers.converters.n8n.triggers import is_trigger
+from node.features.importers.converters.report import SOURCE_BYTES_MAX, ImportResult, NotImportable
+
+WORK_MAX: Final = 2 * SOURCE_BYTES_MAX
+"""Characters of parameters, counted for each trigger that leads to their node."""
+_NOTE: Final = "stickyNote"
+_SUB_WORKFLOW_TRIGGERS: Final = ("executeWorkflowTrigger", "start")
+_SETTINGS: Final = {
+    "executionOrder": "Branches run as in the order v1: one to its end, then the one below it.",
+    "errorWorkflow": "No workflow is started by a failure: name one as `tell` in the schedule.",
+    "executionTimeout": "The time limit is not part of a workflow: give one when you start it.",
+    "callerPolicy": "Who may start a workflow is a matter of the tenant's rules.",
+    "callerIds": "Who may start a workflow is a matter of the tenant's rules.",
+}
+_OTHER_SETTING: Final = (
+    "It is left out: what is kept of executions, and who sees them, is set for the cluster."
+)
+_NO_TRIGGER: Final = (
+    "The workflow has no enabled trigger, so nothing starts it automatically. "
+    "Start it with the input `items`, or add a schedule."
+)
+_Start = tuple[FlowBuilder, list[str]]
+
+
+def recognises(parsed: Any) -> bool:
+    first = next(iter(raw_workflows(parsed)), None)
+    if not isinstance(first, dict) or not isinstance(first.get("nodes"), list):
+        return False
+    return "connections" in first or any(
+        isinstance(node, dict) and "typeVersion" in node for node in first["nodes"]
+    )
+
+
+def imported(parsed: Any, name: str) -> ImportResult:
+    """Raises NotImportable."""
+    builder, exports = ImportBuilder("n8n"), parse_exports(parsed)
+    starts = [_starts(builder, export, export.name or name) for export in exports]
+    ids = {
+        str(export.id): _entry_workflow_id(export, each) for export, each in zip(exports, starts, strict=True)
+    }
+    converters = build_converters(ids)
+    budget = WORK_MAX
+    for export, each in zip(exports, starts, strict=True):
+        budget = _import(export, each, converters, budget)
+    return builder.imported
+
+
+def _main_connections(export: N8nExport) -> list[N8nConnection]:
+    """Those along which items go."""
+    nodes = {node.name: node for node in export.nodes if node.kind != _NOTE}
+    return [
+        link
+        for link in dict.fromkeys(export.links())
+        if link.kind == "main"
+        and link.source in nodes
+        and link.target in nodes
+        and not is_trigger(nodes[link.target])
+    ]
+
+
+def _starts(builder: ImportBuilder, export: N8nExport, name: str) -> list[_Start]:
+    """A selection without a trigger begins at every node that nothing leads to, or else at its first."""
+    triggers = [node.name for node in export.nodes if is_trigger(node) and not node.disabled]
+    if triggers:
+        first = builder.workflow(name, name=name)
+        more = [
+            (builder.workflow(f"{name[:30]} {each}", name=f"{name}: {each}"), [each]) for each in triggers[1:]
+        ]
+        return [(first, triggers[:1]), *more]
+    attached = {link.source for link in export.links() if link.kind != "main"}
+    nodes = [
+        node
+        for node in export.nodes
+        if node.kind != _NOTE and node.name not in attached and not is_trigger(node)
+    ]
+    names = [node.name for node in sorted(nodes, key=lambda node: node.position[::-1])]
+    known = set(names)
+    fed = {link.target for link in _main_connections(export) if link.source in known}
+    return [(builder.workflow(name, name=name), [each for each in names if each not in fed] or names[:1])]
+
+
+def _entry_workflow_id(export: N8nExport, starts: Sequence[_Start]) -> str:
+    """The workflow that another one starts."""
+    triggers = {node.name for node in export.nodes if node.kind in _SUB_WORKFLOW_TRIGGERS}
+    return next((flow for flow, names in starts if triggers.intersection(names)), starts[0][0]).id
+
+
+def _import(export: N8nExport, starts: Sequence[_Start], converters: N8nConverters, budget: int) -> int:
+    """Returns what is left of `room`."""
+    sizes = {node.name: len(str(node.parameters)) for node in export.nodes}
+    nodes, links = {node.name: node for node in export.nodes}, _main_connections(export)
+    attached: dict[str, list[N8nNode]] = {}
+    for link in export.links():
+        if link.kind != "main" and link.source in nodes and not nodes[link.source].disabled:
+            attached.setdefault(link.target, []).append(nodes[link.source])
+    reached: set[str] = set()
+    for flow, names in starts:
+        if export.settings:
+            flow.tree["_source"] = {"settings": dict(export.settings)}
+        if names:
+            graph = N8nGraph(nodes, links, names)
+            budget -= sum(sizes[name] for name in graph.order) + 10 * len(links)
+            if budget < 0:
+                raise NotImportable(
+                    "its triggers share so many nodes that it would be too big: import it in parts"
+                )
+            assembler = N8nWorkflowAssembler(flow, graph, converters, attached)
+            try:
+                assembler.assemble()
+            except (
+                UnsupportedN8nNodeError
+            ):  # Even the steps of a placeholder exceed the limits of an expression.
+                raise NotImportable("one of its nodes has too many inputs: import it in parts") from None
+            reached |= {*graph.order, *assembler.parts}
+        else:
+            flow.step("result", "expression", {"expression": "[]"})
+    _report_left_out(starts[0][0], export, reached)
+    _report_connections(starts[0][0], export)
+    if not any(is_trigger(node) and not node.disabled for node in export.nodes):
+        starts[0][0].report("trigger", "trigger", "different", _NO_TRIGGER)
+    _report_settings(starts[0][0], export)
+    return budget
+
+
+def _report_left_out(flow: FlowBuilder, export: N8nExport, reached: set[str]) -> None:
+    """They are kept under `_source`."""
+    hosts = {link.source: link.target for link in export.links() if link.kind != "main"}
+    for node in export.nodes:
+        if node.name in reached:
+            continue
+        flow.tree.setdefault("_source", {}).setdefault("nodes", []).append(node.original())
+        if node.credentials:
+            connection_for(flow, node, "")
+        if node.kind == _NOTE:
+            flow.report(node.name, node.kind, "different", "It is not drawn, and its text is under _source.")
+        elif node.name in hosts:
+            how = f"It is a part of {hosts[node.name][:60]!r}, and is kept under _source."
+            flow.report(node.name, node.kind, "not_carried_over", how)
+        else:
+            how = "It is disabled" if node.disabled else "No trigger leads to it"
+            flow.report(node.name, node.kind, "different", f"{how}, so it is only kept under _source.")
+
+
+def _report_connections(flow: FlowBuilder, export: N8nExport) -> None:
+    """Name the connections that are dropped."""
+    nodes, used = {node.name: node for node in export.nodes}, set(_main_connections(export))
+    dropped: dict[str, str] = {}
+    for link in export.links():
+        if link.source not in nodes or link.target not in nodes:
+            dropped[connection_name(link)] = "It is left out: one of its nodes is not in the file."
+        elif link.kind == "main" and link not in used:
+            dropped[connection_name(link)] = (
+                "The connection is dropped: it leads to a trigger, or joins a note."
+            )
+    for name, how in dropped.items():
+        flow.report(name, "connection", "different", how)
+
+
+def _report_settings(flow: FlowBuilder, export: N8nExport) -> None:
+    settings = {"executionOrder": "v0", **export.settings} if export.settings is not None else {}
+    for name, value in settings.items():
+        if name == "timezone" or (name, value) == ("executionOrder", "v1"):
+            flow.report(name, "setting", "same")
+        else:
+            flow.report(name, "setting", "different", _SETTINGS.get(name, _OTHER_SETTING))
+    for name in export.pin_data or ():
+        flow.report(name, "pinData", "different", "Pinned items are left out, and the node itself runs.")
+    if export.static_data:
+        flow.report(
+            "staticData", "staticData", "different", "What n8n has kept between executions is left out."
+        )

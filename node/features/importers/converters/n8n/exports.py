@@ -1,0 +1,175 @@
+"""What n8n exports, checked for its shape: one workflow, several, or nodes that were copied from the canvas."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta, Struct, field
+
+from node.features.importers.converters.report import NotImportable, Tree
+
+NODES_MAX: Final = 2000
+"""Of one workflow. What lies before each node is kept for each of them."""
+LINKS_MAX: Final = 10_000
+_BASE: Final = "n8n-nodes-base."
+_InputIndex = Annotated[int, Meta(ge=0, le=255)]
+
+
+class UnsupportedN8nNodeError(Exception):
+    """One node: the text is the sentence of the report."""
+
+
+class N8nNode(Struct, frozen=True, rename="camel"):
+    name: str
+    type: str
+    type_version: float = 1
+    parameters: dict[str, Any] = field(default_factory=dict)
+    position: tuple[float, float] = (0, 0)
+    credentials: dict[str, Any] | None = None
+    notes: str | None = None
+    disabled: bool | None = None
+    execute_once: bool | None = None
+    always_output_data: bool | None = None
+    retry_on_fail: bool | None = None
+    max_tries: float | None = None
+    wait_between_tries: float | None = None
+    continue_on_fail: bool | None = None
+    on_error: str | None = None
+
+    @property
+    def kind(self) -> str:
+        """Its type; of n8n's own without the name of their package."""
+        return self.type.removeprefix(_BASE)
+
+    @property
+    def has_error_output(self) -> bool:
+        return self.on_error == "continueErrorOutput"
+
+    @property
+    def continues_on_error(self) -> bool:
+        """After a failure."""
+        return (
+            self.has_error_output or self.on_error == "continueRegularOutput" or bool(self.continue_on_fail)
+        )
+
+    def original(self) -> Tree:
+        """For `_source`. Of credentials only the types are named."""
+        given = {key: value for key, value in msgspec.to_builtins(self).items() if value is not None}
+        logins = {"credentials": list(self.credentials)} if self.credentials else {}
+        return given | logins | {"position": list(self.position)}
+
+
+class _End(Struct, frozen=True):
+    node: str
+    index: _InputIndex = 0
+
+
+class N8nConnection(Struct, frozen=True):
+    """From an output of one node to an input of another. `kind` is `main` where items go along it."""
+
+    source: str
+    output: int
+    target: str
+    input: int
+    kind: str = "main"
+
+
+class N8nExport(Struct, frozen=True, rename="camel"):
+    nodes: Annotated[list[N8nNode], Meta(max_length=NODES_MAX)]
+    connections: dict[str, dict[str, Annotated[list[list[_End] | None], Meta(max_length=256)]]] | None = None
+    id: str | int | None = None
+    name: str | None = None
+    settings: dict[str, Any] | None = None
+    pin_data: dict[str, Any] | None = None
+    static_data: Any = None
+
+    def links(self) -> list[N8nConnection]:
+        """A copied selection may also have some to nodes that were not copied."""
+        return [
+            N8nConnection(source, output, end.node, end.index, kind)
+            for source, kinds in (self.connections or {}).items()
+            for kind, outputs in kinds.items()
+            for output, ends in enumerate(outputs)
+            for end in ends or ()
+        ]
+
+
+def raw_workflows(parsed: Any) -> list[Any]:
+    """The workflows of a file. n8n's API gives several under `data`."""
+    if isinstance(parsed, dict) and "nodes" not in parsed:
+        parsed = parsed.get("data", parsed.get("workflow"))
+    return parsed if isinstance(parsed, list) else [parsed]
+
+
+def parse_exports(parsed: Any) -> list[N8nExport]:
+    """Raises NotImportable."""
+    found = [_parse_export(each, number) for number, each in enumerate(raw_workflows(parsed), 1)]
+    if not found:
+        raise NotImportable("the file has no workflow: download it from n8n again")
+    return found
+
+
+def _parse_export(given: Any, number: int) -> N8nExport:
+    try:
+        export = msgspec.convert(given, N8nExport)
+    except msgspec.ValidationError as error:
+        raise NotImportable(
+            f"workflow {number} is not as n8n writes one of up to {NODES_MAX:,} nodes: {error}. "
+            "Download it from n8n again, or import it in parts"
+        ) from None
+    if len(export.links()) > LINKS_MAX:
+        raise NotImportable(f"workflow {number} has more than {LINKS_MAX:,} connections: import it in parts")
+    names: set[str] = set()
+    for node in export.nodes:
+        if node.name in names:
+            raise NotImportable(f"two nodes of workflow {number} are called {node.name[:80]!r}: rename one")
+        names.add(node.name)
+    return export
+
+
+def parameter_group(given: Tree, *path: str) -> Tree:
+    """The parameters below a path; n8n leaves out those that are as it proposes."""
+    for name in path:
+        given = given.get(name) or {}
+        if not isinstance(given, dict):
+            raise UnsupportedN8nNodeError(f"Its parameter {name} is not written out as a group of fields.")
+    return given
+
+
+def parameter_rows(given: Tree, *path: str) -> list[Tree]:
+    found = parameter_group(given, *path[:-1]).get(path[-1]) or []
+    if not isinstance(found, list) or not all(isinstance(each, dict) for each in found):
+        raise UnsupportedN8nNodeError(f"Its parameter {path[-1]} is not written out as a list.")
+    return found
+
+
+def literal_parameter(given: Tree, name: str, default: Any) -> Any:
+    """A parameter that shapes the steps, of the type of `default`."""
+    value = given.get(name)
+    if value is None:
+        return default
+    if isinstance(value, str) and value[:1] == "=" and "{{" not in value:
+        value = value[1:]
+    kinds = (int, float) if type(default) in (int, float) else (type(default),)
+    if type(value) not in kinds or (isinstance(value, str) and value[:1] == "="):
+        raise UnsupportedN8nNodeError(
+            f"Its parameter {name} is computed or of another type, and has to be written out."
+        )
+    return value
+
+
+def choice_parameter(given: Tree, name: str, *known: str) -> str:
+    """One of `known`, of which the first is what n8n proposes."""
+    value: str = literal_parameter(given, name, known[0])
+    if value not in known:
+        raise UnsupportedN8nNodeError(f"Its {name} {value[:40]!r} has no counterpart.")
+    return value
+
+
+def options_of(given: Tree, *known: str) -> Tree:
+    """An option that is not known may change all that the node does."""
+    options = parameter_group(given, "options")
+    if others := [name[:40] for name, value in options.items() if name not in known and value != {}]:
+        raise UnsupportedN8nNodeError(f"Its option {others[0]} has no counterpart.")
+    return options

@@ -1,0 +1,158 @@
+"""Nodes that become steps of packages: PostgreSQL, MySQL, mail and Slack. Each acts once for each item."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from node.features.importers.converters.n8n.exports import (
+    UnsupportedN8nNodeError,
+    choice_parameter,
+    literal_parameter,
+    options_of,
+)
+from node.features.importers.converters.n8n.expressions import (
+    RawJavaScript,
+    is_computed,
+    literal_value,
+    split_template,
+)
+from node.features.importers.converters.n8n.node_builder import ItemList, N8nNodeBuilder, template
+from node.features.importers.converters.report import Tree, escape_templates
+
+_SQL_PARAMETER: Final = re.compile(r"""'[^']*'|"[^"]*"|--[^\n]*|\$(\d+)(:\w+|[~^#])?""")
+_READS: Final = re.compile(
+    r"\s*select\b(?!.*\b(?:into|update|nextval|setval)\b)[^;]*+;?\s*", re.I | re.DOTALL
+)
+
+
+def sql(builder: N8nNodeBuilder) -> list[ItemList]:
+    given, package = builder.parameters, builder.node.kind.lower()
+    if builder.node.type_version < 2 or given.get("operation") != "executeQuery":
+        raise UnsupportedN8nNodeError(
+            "Only Execute Query, from version 2 on, has a counterpart: write it as SQL."
+        )
+    options = options_of(given, "queryReplacement", "connectionTimeout", "connectionTimeoutMillis")
+    text = given.get("query")
+    if not isinstance(text, str) or "{{" in text or "%(" in text or not text.strip():
+        raise UnsupportedN8nNodeError("Its SQL is put together from values: pass them as query parameters.")
+    values, used = _query_parameters(options.get("queryReplacement", "")), set()
+
+    def convert_parameter(found: re.Match[str]) -> str:
+        if found[1] is None and not re.fullmatch(r"'.*\$\d.*'", found[0], re.DOTALL):
+            return found[0]
+        if found[1] is None or found[2]:
+            raise UnsupportedN8nNodeError("A parameter of its SQL is a name, or stands in quotes.")
+        used.add(int(found[1][:6]))
+        return f"%(p{int(found[1][:6])})s"
+
+    statement = _SQL_PARAMETER.sub(convert_parameter, literal_value(text))
+    data: Tree = {"connection": builder.connection(package), "sql": statement}
+    if used:
+        data["parameters"] = {
+            f"p{number}": template(f"item.sent.values[{number - 1}]") for number in sorted(used)
+        }
+    builder.report_difference(
+        "each item has a transaction of its own, and numbers and dates have their types and are no texts"
+    )
+    builder.report_difference(
+        "a decimal with too many digits, such as the result of avg() or a division, fails the step, "
+        "so round it or cast it to a string in the SQL"
+    )
+    reads = _READS.fullmatch(statement) is not None
+    builder.may_drop = reads
+    result_code = "input.rows" if reads else "length(input.rows) > 0 ? input.rows : [{success: true}]"
+    sent = {"values": RawJavaScript(f"{builder.script(values)}.flat()")} if used else {}
+    return [
+        builder.act_for_each(f"{package}.{'query' if reads else 'execute'}", data, result_code, sent=sent)
+    ]
+
+
+def _query_parameters(given: Any) -> list[Any]:
+    """Values with commas between them, or expressions."""
+    if not is_computed(given):
+        return [each.strip() for each in str(literal_value(given)).split(",")]
+    pieces = split_template(given) if isinstance(given, str) else ["?"]
+    if any(between.strip(", \n") for between in pieces[::2]):
+        raise UnsupportedN8nNodeError("Its query parameters mix texts and expressions.")
+    return ["={{ " + code + " }}" for code in pieces[1::2]]
+
+
+def _string_fields(builder: N8nNodeBuilder, fields: Tree) -> tuple[Tree, Tree]:
+    """The fields for a step's data, and those of them that are computed for each item."""
+    sent = {
+        name: RawJavaScript(f"n8nText({builder.script(value)})")
+        for name, value in fields.items()
+        if is_computed(value)
+    }
+    data = {
+        name: template(f"item.sent.{name}") if name in sent else escape_templates(str(literal_value(value)))
+        for name, value in fields.items()
+    }
+    return data, sent
+
+
+def mail(builder: N8nNodeBuilder) -> list[ItemList]:
+    given, version = builder.parameters, builder.node.type_version
+    if version < 2:
+        raise UnsupportedN8nNodeError("Only version 2 of Send Email has a counterpart.")
+    choice_parameter(given, "operation", "send")
+    options = options_of(given, "appendAttribution", "ccEmail", "bccEmail", "replyTo")
+    form = choice_parameter(
+        given, "emailFormat", "html" if version >= 2.1 else "text", "text", "html", "both"
+    )
+    optional = {"sender": given.get("fromEmail"), "reply_to": options.get("replyTo")}
+    fields = {
+        "subject": given.get("subject", ""),
+        **{name: value for name, value in optional.items() if value},
+    }
+    fields |= {name: given.get(name, "") for name in ("text", "html") if form in (name, "both")}
+    data, sent = _string_fields(builder, fields)
+    for name, value in (
+        ("to", given.get("toEmail", "")),
+        ("cc", options.get("ccEmail")),
+        ("bcc", options.get("bccEmail")),
+    ):
+        if is_computed(value):
+            sent[name], data[name] = (
+                RawJavaScript(f"n8nNames({builder.script(value)})"),
+                template(f"item.sent.{name}"),
+            )
+        elif value or name == "to":
+            data[name] = [
+                escape_templates(each.strip())
+                for each in str(literal_value(value)).split(",")
+                if each.strip()
+            ]
+    builder.report_difference(
+        "the mail has no line about n8n, and the item has only accepted, rejected and messageId"
+    )
+    result_code = "[{accepted: input.accepted, rejected: input.refused, messageId: input.message_id}]"
+    return [
+        builder.act_for_each(
+            "mail.send", {"connection": builder.connection("smtp"), **data}, result_code, sent=sent
+        )
+    ]
+
+
+def slack(builder: N8nNodeBuilder) -> list[ItemList]:
+    given = builder.parameters
+    choice_parameter(given, "resource", "message")
+    choice_parameter(given, "operation", "post")
+    choice_parameter(given, "messageType", "text")
+    options_of({"options": given.get("otherOptions")}, "includeLinkToWorkflow")
+    if (
+        builder.node.type_version < 2
+        or literal_parameter(given, "select", "") != "channel"
+        or is_computed(given.get("channelId"))
+    ):
+        raise UnsupportedN8nNodeError("Only a text to one channel, written out, has a counterpart.")
+    channel = given.get("channelId")
+    channel = (
+        channel.get("cachedResultName") or channel.get("value") if isinstance(channel, dict) else channel
+    )
+    data, sent = _string_fields(builder, {"text": given.get("text", "")})
+    data["blocks"] = [{"type": "section", "text": {"type": "mrkdwn", "text": data["text"]}}]
+    data["connection"] = builder.connection("slack", f"slack {channel}")
+    builder.report_difference("it posts by an incoming webhook of the channel, and the item has only ok")
+    return [builder.act_for_each("slack.post_blocks", data, "[{ok: true}]", sent=sent)]

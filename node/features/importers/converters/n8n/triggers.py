@@ -1,0 +1,152 @@
+"""Triggers: the first items, the inputs that they come from, and the schedule that starts the workflow."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from node.features.importers.converters.builder import FlowBuilder
+from node.features.importers.converters.n8n.exports import (
+    N8nNode,
+    UnsupportedN8nNodeError,
+    choice_parameter,
+    literal_parameter,
+    parameter_group,
+    parameter_rows,
+)
+from node.features.importers.converters.n8n.expressions import quoted
+from node.features.importers.converters.n8n.node_builder import ItemList, N8nNodeBuilder
+from node.features.importers.converters.report import ImportPrerequisite, Tree
+
+INPUT_ITEMS: Final = "inputs.items.map(json => {json: json})"
+_OVERLAPPING: Final = {"concurrency": {"max": 100_000, "on_full": "queue"}}
+"""n8n starts an execution even while earlier ones are running. This is the highest limit that a schedule accepts."""
+_OTHER_TRIGGERS: Final = frozenset({"cron", "interval", "emailReadImap"})
+
+
+def is_trigger(node: N8nNode) -> bool:
+    return node.kind in TRIGGERS or node.kind in _OTHER_TRIGGERS or node.kind.endswith("Trigger")
+
+
+def declare_items(flow: FlowBuilder) -> None:
+    described = {"description": "An object for each item."}
+    flow.tree["inputs"] = {"items": {"type": "array", "default": [{}], **described}}
+
+
+def manual(builder: N8nNodeBuilder) -> list[ItemList]:
+    declare_items(builder.flow)
+    return [builder.add_expression(INPUT_ITEMS)]
+
+
+def sub_workflow_trigger(builder: N8nNodeBuilder) -> list[ItemList]:
+    source = choice_parameter(builder.parameters, "inputSource", "workflowInputs", "passthrough")
+    names = [
+        literal_parameter(row, "name", "")
+        for row in parameter_rows(builder.parameters, "workflowInputs", "values")
+    ]
+    if builder.node.type_version < 1.1 or source == "passthrough":
+        return manual(builder)
+    declare_items(builder.flow)
+    fields = ", ".join(f"{quoted(name)}: json[{quoted(name)}] ?? null" for name in names)
+    return [builder.add_expression(f"inputs.items.map(json => {{json: {{{fields}}} }})")]
+
+
+def webhook(builder: N8nNodeBuilder) -> list[ItemList]:
+    parameters = builder.parameters
+    if literal_parameter(parameters, "multipleMethods", False) or ":" in literal_parameter(
+        parameters, "path", ""
+    ):
+        raise UnsupportedN8nNodeError(
+            "A webhook with several methods, or with parameters in its path, has no counterpart."
+        )
+    when: Tree = {"hook": True}
+    if choice_parameter(parameters, "responseMode", "onReceived", "lastNode", "responseNode") != "onReceived":
+        when["answer"] = True
+    if choice_parameter(parameters, "authentication", "none", "headerAuth") == "headerAuth":
+        when["signed"] = {"header": "X-Token"}
+        about = "The value of the header with which the webhook is called; name that header in the schedule."
+        builder.flow.builder.require(
+            ImportPrerequisite("secret", f"hook_{builder.flow.id.replace('-', '_')}", about)
+        )
+    enabled = {name for name, value in parameter_group(parameters, "options").items() if value}
+    if other := {"ipWhitelist", "onlyRunIf", "binaryPropertyName", "rawBody"} & enabled:
+        raise UnsupportedN8nNodeError(f"Its option {min(other)} has no counterpart.")
+    choice_parameter(parameters, "responseData", *WEBHOOK_RESPONSES)
+    builder.report_difference(
+        "it is called by POST at the address of its schedule, and the item has no webhookUrl"
+    )
+    if options := parameter_group(parameters, "options"):
+        builder.report_difference(f"these options are left out: {', '.join(options)[:200]}")
+    builder.flow.tree["inputs"] = {name: {"type": "object", "default": {}} for name in ("headers", "query")}
+    builder.flow.tree["inputs"]["body"] = {"type": "any"}
+    inputs = {name: f"{{{{ schedule.event.{name} }}}}" for name in ("headers", "query", "body")}
+    about = "A hook starts the workflow."
+    definition = {"when": when, "inputs": inputs, **_OVERLAPPING}
+    builder.flow.builder.require(builder.flow.schedule(definition, about, is_trigger=True))
+    json_of_item = "{headers: inputs.headers, params: {}, query: inputs.query, body: inputs.body ?? {} }"
+    return [builder.add_expression(f"[{{json: {json_of_item} }}]")]
+
+
+def schedule(builder: N8nNodeBuilder) -> list[ItemList]:
+    times = [_when(builder, row) for row in parameter_rows(builder.parameters, "rule", "interval") or [{}]]
+    for when in times:
+        zoned = when | ({"zone": builder.zone} if builder.zone else {})
+        builder.flow.builder.require(
+            builder.flow.schedule({"when": zoned, "inputs": {"time": "{{ schedule.time }}"}, **_OVERLAPPING})
+        )
+    builder.report_difference(
+        "the item has only timestamp, and times are in UTC unless the workflow names a zone"
+    )
+    builder.report_difference("after an outage the most recent missed run starts, which n8n skips")
+    builder.flow.tree["inputs"] = {"time": {"type": "string", "description": "When it was due."}}
+    return [builder.add_expression("[{json: {timestamp: inputs.time ?? formatDate(now())} }]")]
+
+
+def _when(builder: N8nNodeBuilder, row: Tree) -> Tree:
+    unit = choice_parameter(
+        row, "field", "days", "seconds", "minutes", "hours", "weeks", "months", "cronExpression"
+    )
+    if unit == "cronExpression":
+        fields = literal_parameter(row, "expression", "").split()
+        if len(fields) != 5 and (len(fields) != 6 or not fields[0].isdigit()):
+            raise UnsupportedN8nNodeError(
+                "Its cron expression has to have five fields, or one second before them."
+            )
+        if len(fields) == 6 and fields[0].strip("0"):
+            builder.report_difference("it starts at second 0 of the minute")
+        return {"cron": " ".join(fields[-5:])}
+    count = int(literal_parameter(row, f"{unit}Interval", {"seconds": 30, "minutes": 5}.get(unit, 1)))
+    minute, hour = (
+        int(literal_parameter(row, "triggerAtMinute", 0)),
+        int(literal_parameter(row, "triggerAtHour", 0)),
+    )
+    if unit == "seconds":
+        builder.report_difference("its interval is in whole minutes, of which one is the least")
+        return {"every": f"{max(1, round(count / 60))}m"}
+    if unit == "minutes":
+        return {"cron": f"*/{count} * * * *"} if count < 60 else {"every": f"{count}m"}
+    if unit == "hours" and count > 0 and 24 % count == 0:
+        return {"cron": f"{minute} {'*' if count == 1 else f'*/{count}'} * * *"}
+    weekdays = ",".join(str(day) for day in literal_parameter(row, "triggerAtDay", [0])) or "*"
+    days = {
+        "days": "* * *",
+        "weeks": f"* * {weekdays}",
+        "months": f"{literal_parameter(row, 'triggerAtDayOfMonth', 1)} * *",
+    }
+    if count == 1:
+        return {"cron": f"{minute} {hour} {days[unit]}"}
+    builder.report_difference(
+        "its interval counts from when the schedule is made, unless you give that a `from`"
+    )
+    return {"every": f"{count}{'mo' if unit == 'months' else unit[0]}"}
+
+
+WEBHOOK_RESPONSES: Final = {"firstEntryJson": "first(ITEMS)", "allEntries": "ITEMS", "noData": '""'}
+"""What a webhook answers with, of the items of the last node."""
+TRIGGERS: Final[dict[str, tuple[float, Callable[[N8nNodeBuilder], Any]]]] = {
+    "manualTrigger": (1, manual),
+    "start": (1, manual),
+    "executeWorkflowTrigger": (1.1, sub_workflow_trigger),
+    "webhook": (2.1, webhook),
+    "scheduleTrigger": (1.3, schedule),
+}

@@ -1,0 +1,64 @@
+"""What becomes of each type of node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from node.features.importers.converters.node_red import functions, network, parsers, sequences, triggers
+from node.features.importers.converters.node_red.node_builder import NodeRedNodeBuilder, WireMessages
+
+NodeRedConverter = Callable[[NodeRedNodeBuilder, WireMessages], list[WireMessages]]
+"""Adds the steps of a node, and gives what leaves at each output. Raises Unfit."""
+
+START_CONVERTERS: Final[dict[str, NodeRedConverter]] = {
+    "inject": triggers.inject,
+    "http in": triggers.http_in,
+    "mqtt in": triggers.mqtt_in,
+}
+CONVERTERS: Final[dict[str, NodeRedConverter]] = {
+    "debug": functions.debug,
+    "change": functions.change,
+    "switch": functions.switch,
+    "range": functions.scale,
+    "template": functions.template,
+    "function": functions.function,
+    "delay": functions.delay,
+    "split": sequences.split,
+    "join": sequences.join,
+    "sort": sequences.sort,
+    "batch": sequences.batch,
+    "json": parsers.json,
+    "csv": parsers.csv,
+    "xml": parsers.xml,
+    "yaml": parsers.yaml,
+    "http request": network.http_request,
+    "http response": network.http_response,
+    "mqtt out": network.mqtt_out,
+}
+PASS_THROUGH_TYPES: Final = frozenset({"junction", "link in", "link out", "link call", "catch"})
+
+_FILES: Final = "Steps have no files of the machine: use the package s3 or ssh."
+_SOCKETS: Final = "No step keeps a socket open."
+UNSUPPORTED_REASONS: Final = {
+    "exec": "Steps run no commands on the machine: use ssh.run, or a step in Python.",
+    "file": _FILES,
+    "file in": _FILES,
+    "html": "No step finds elements of HTML: write one in Python.",
+    "trigger": "Later messages reset or extend it, and are other executions: use wait_signal with a timeout.",
+    "rbe": "No step reports by exception: compare with the last value in a switch node, or by a cache step.",
+    "tcp out": _SOCKETS,
+    "tcp request": _SOCKETS,
+    "udp out": _SOCKETS,
+    "websocket out": _SOCKETS,
+    "link call": "Its target is chosen by the message, is not in the file, or leads to this call again.",
+}
+"""Of those that begin nothing."""
+UNSUPPORTED_START_REASONS: Final = {
+    "complete": "Nothing starts when a step ends: draw an edge from that step.",
+    "status": "Steps have no status that starts something.",
+    "watch": _FILES,
+    "tcp in": _SOCKETS,
+    "udp in": _SOCKETS,
+    "websocket in": _SOCKETS,
+}

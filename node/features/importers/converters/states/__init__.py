@@ -1,0 +1,70 @@
+"""Amazon States Language, of AWS Step Functions, as a workflow.
+
+Each state is a few steps (`chain.py`), and the data goes from one to the next as their result. Read `machine.py` first;
+`values.py` has paths, templates and JSONata, and `failures.py` Retry and Catch.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, Final
+
+from node.features.importers.converters.builder import FlowBuilder, ImportBuilder
+from node.features.importers.converters.jumps import StateExit
+from node.features.importers.converters.report import ImportResult, NotImportable, Tree
+from node.features.importers.converters.states import fields
+from node.features.importers.converters.states.machine import StateMachineConverter, has_variables
+from node.features.importers.converters.states.tasks import EXECUTION_S_MAX
+from node.features.importers.converters.states.values import START, STARTED
+
+_WHERE: Final = "the state machine"
+_KNOWN: Final = frozenset({"StartAt", "States", "Comment", "Version", "QueryLanguage", "TimeoutSeconds"})
+_INPUT: Final = 'keys(inputs) == ["$"] ? inputs["$"] : inputs'
+"""Inputs are an object: any other value is given as the only input, under the name `$`."""
+
+
+def recognises(parsed: Any) -> bool:
+    return isinstance(parsed, dict) and "StartAt" in parsed and "States" in parsed
+
+
+def imported(parsed: Any, name: str) -> ImportResult:
+    """Raises NotImportable for a definition that is not valid."""
+    if not isinstance(parsed, dict):
+        raise fields.invalid(_WHERE, "it must be an object with StartAt and States")
+    builder = ImportBuilder("states")
+    comment = parsed.get("Comment")
+    flow = builder.workflow(
+        name.removesuffix(".asl"), **({"description": comment} if isinstance(comment, str) else {})
+    )
+    flow.new_id(STARTED)
+    flow.step(START, "expression", {"expression": _INPUT})
+    machine = StateMachineConverter(
+        flow, fields.is_jsonata(_WHERE, parsed, otherwise=False), has_variables(parsed)
+    )
+    first = StateExit(START, None, value="{data: input, variables: {}}" if machine.has_variables else "input")
+    if "TimeoutSeconds" in parsed:
+        first, machine = (
+            replace(first, step=_time_limit(flow, parsed), port="item"),
+            replace(machine, depth=1),
+        )
+    try:
+        machine.add(_WHERE, parsed, first, "end" if machine.depth else "output")
+    except RecursionError:
+        raise NotImportable(
+            "its states or values nest too deeply: move inner states into a state machine of their own"
+        ) from None
+    if STARTED in flow.steps:
+        flow.edge(STARTED, START)
+    for key in sorted(parsed.keys() - _KNOWN):
+        flow.report(key, "setting", "not_carried_over", "It is no field of the States Language.")
+    return builder.imported
+
+
+def _time_limit(flow: FlowBuilder, parsed: Tree) -> str:
+    """A loop over one item, whose body are the states: a step may have a time limit, a workflow has none."""
+    seconds = fields.field(_WHERE, parsed, "TimeoutSeconds", int)
+    policy = {"timeout_s": min(max(seconds, 1), EXECUTION_S_MAX)}
+    loop = flow.step("time_limit", "for_each", {"items": ["{{ input }}"]}, after=START, policy=policy)
+    flow.step("output", "expression", {"expression": "input.results[0]"}, after=loop, port="done")
+    flow.report("TimeoutSeconds", "setting", "same", steps=[loop])
+    return loop

@@ -1,1 +1,0 @@
-"""Files of other engines become workflows, with a report. Nothing is stored."""

@@ -1,0 +1,33 @@
+"""Connections on a node: it opens them for hosts and `http` steps, tests them, and knows their last errors."""
+
+from __future__ import annotations
+
+from typing import Final, Self
+
+from node.cluster.background import BackgroundService, NodeContext
+from node.cluster.rpc.leader_client import LeaderClient
+from node.features.integrations.connections.connection_tester import ConnectionTester
+from node.features.integrations.connections.http_requests import HttpConnectionProvider
+from node.features.integrations.connections.last_errors import ConnectionErrorTracker
+from node.features.integrations.connections.provider import NodeConnectionProvider
+
+
+class ConnectionService(BackgroundService):
+    """One for each node."""
+
+    def __init__(self, node: NodeContext) -> None:
+        leader_client = LeaderClient(node.calls, node.watch)
+        self.errors: Final = ConnectionErrorTracker(node, leader_client)
+        provider = NodeConnectionProvider(node, self.errors)
+        self.tester: Final = ConnectionTester(node, leader_client, provider, self.errors)
+        http_provider = HttpConnectionProvider(node.access_broker, provider, self.errors)
+        node.access_broker.register_provider("client", http_provider.client)
+        node.access_broker.register_provider("fared", http_provider.record_outcome)
+        node.hosts.use_connections(provider)
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        return cls(node)
+
+    async def run(self) -> None:
+        await self.errors.run()

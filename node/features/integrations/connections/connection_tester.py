@@ -1,0 +1,144 @@
+"""A test of a connection from each node that runs steps. The leader asks them all; secrets travel sealed."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import Final
+
+from msgspec import Struct, msgpack
+
+from node import clocks
+from node.cluster.background import NodeContext
+from node.cluster.rpc.leader_client import LeaderClient
+from node.coordinator.state.resources.connections import HTTP, StoredConnection
+from node.errors import Overloaded, ThaiyyalError
+from node.features.integrations.connections.http_requests import check_http_connection
+from node.features.integrations.connections.last_errors import ConnectionErrorTracker
+from node.features.integrations.connections.provider import (
+    NodeConnectionProvider,
+    StampedConnection,
+    redact_error,
+    redact_text,
+)
+from node.worker.hosts.interfaces import HostFailed
+
+EVERYWHERE: Final = "connections.test"
+HERE: Final = "connections.test_here"
+
+test_s_max: Final = 40.0
+"""For the test of a connection on one node, with the start of its host."""
+tests_max: Final = 4
+"""Tests of one tenant's connections at once."""
+all_tests_max: Final = 16
+"""The same of all tenants."""
+
+
+class ConnectionTestRequest(Struct, frozen=True, array_like=True):
+    """`pin`: of the package that has its type. `credentials`: sealed."""
+
+    tenant: str
+    name: str
+    pin: str
+    connection: StoredConnection
+    credentials: bytes
+
+
+class ConnectionTestOutcome(Struct, frozen=True, array_like=True):
+    """On one node. `code` "": it has worked."""
+
+    node: str
+    code: str
+    text: str
+    field: str = ""
+    allow: str = ""
+    ms: int = 0
+
+
+class ConnectionTester:
+    """One for each node."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        leader_client: LeaderClient,
+        provider: NodeConnectionProvider,
+        errors: ConnectionErrorTracker,
+    ) -> None:
+        self._node = node
+        self._leader_client = leader_client
+        self._provider = provider
+        self._errors = errors
+        self._running: list[str] = []  # their tenants
+        node.calls.serve(HERE, self._on_here)
+        if node.coordinator is not None:
+            node.calls.serve(EVERYWHERE, self._on_everywhere)
+
+    async def run_on_all_nodes(self, request: ConnectionTestRequest) -> list[ConnectionTestOutcome]:
+        """By node. Raises Overloaded, Unavailable."""
+        wait_s = test_s_max + 15
+        response = await self._leader_client.call(
+            EVERYWHERE, msgpack.encode(request), patience_s=wait_s, try_s=wait_s, repeatable=True
+        )
+        return msgpack.decode(response, type=list[ConnectionTestOutcome])
+
+    async def _on_everywhere(self, caller: str, payload: bytes) -> bytes:
+        leader, tenant = self._node.coordinator, msgpack.decode(payload, type=ConnectionTestRequest).tenant
+        assert leader is not None
+        await leader.read_barrier()
+        nodes = sorted(id for id, worker in leader.leader.scheduler.workers.items() if worker.slots > 0)
+        is_own_full = self._running.count(tenant) >= tests_max
+        if is_own_full or len(self._running) >= all_tests_max:
+            limit = "tests_max" if is_own_full else "all_tests_max"
+            raise Overloaded("too many connections are being tested", limit=limit, retry_after_s=2.0)
+        self._running.append(tenant)
+        try:
+            return msgpack.encode(await asyncio.gather(*(self._run_on_node(id, payload) for id in nodes)))
+        finally:
+            self._running.remove(tenant)
+
+    async def _run_on_node(self, node_id: str, payload: bytes) -> ConnectionTestOutcome:
+        try:
+            response = await self._node.calls.call(node_id, HERE, payload, timeout_s=test_s_max + 10)
+        except ThaiyyalError as error:
+            return ConnectionTestOutcome(node_id, error.code, error.message)
+        return msgpack.decode(response, type=ConnectionTestOutcome)
+
+    async def _on_here(self, caller: str, payload: bytes) -> bytes:
+        request, me = msgpack.decode(payload, type=ConnectionTestRequest), self._node.node_id
+        await self._node.vault.catch_up(request.tenant)  # for its rules
+        try:
+            decrypted = self._provider.decrypt(
+                request.tenant, request.name, request.connection, request.credentials
+            )
+        except HostFailed as error:
+            return msgpack.encode(ConnectionTestOutcome(me, error.code, error.message))
+        refused: list[str] = []
+        connection, started = replace(decrypted, refused=refused), clocks.awake()
+        found = await self._run_locally(request.pin, connection)
+        ms = round((clocks.awake() - started) * 1000)
+        self._provider.tell(connection, found if isinstance(found, HostFailed) else None)
+        await self._errors.report()
+        if isinstance(found, str):
+            return msgpack.encode(ConnectionTestOutcome(me, "", redact_text(connection, found), ms=ms))
+        code, text, field = redact_error(connection, found)
+        return msgpack.encode(
+            ConnectionTestOutcome(
+                me, code or HostFailed.code, text, field, redact_text(connection, "".join(refused)), ms
+            )
+        )
+
+    async def _run_locally(self, pin: str, connection: StampedConnection) -> str | HostFailed:
+        try:
+            async with asyncio.timeout(test_s_max):
+                if connection.type == HTTP:
+                    return await check_http_connection(
+                        connection, self._provider, self._node.access_broker, self._node.worker
+                    )
+                return await self._node.hosts.test(pin, connection)
+        except TimeoutError:
+            return HostFailed(f"no answer within {test_s_max:g} s", code="connection_failed")
+        except HostFailed as error:
+            return error
+        except ThaiyyalError as error:
+            return HostFailed(error.message, code=error.code)

@@ -1,0 +1,161 @@
+"""What a connection may reach from this node: what `http` steps may, and what an admin has allowed for it.
+
+An allowance opens one private or loopback `host:port`, or one folder. It never opens link-local or metadata addresses,
+names outside `allowed_domains`, or the files of the node, its programs and the system.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import sys
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import urlsplit
+
+from node.authorization.hosts import HostInvalid, format_endpoint, normalize_endpoint, split_endpoint
+from node.authorization.step_validation import normalize_folder
+from node.caller import DEFAULT_TENANT
+from node.language.steps.base import Settings
+from node.language.steps.url_rules import UrlRefused, allow_private_addresses, check_host
+from node.worker.connections import resolver
+from node.worker.connections.authorizer import lookup_for_steps, lookup_s
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+from node.worker.sandbox.view import is_within
+
+_SYSTEM_FOLDERS: Final = (
+    "/proc",
+    "/sys",
+    "/dev",
+    "/run",
+    "/etc",
+    "/boot",
+    "/usr",
+    "/bin",
+    "/sbin",
+    "/lib",
+    "/lib64",
+)
+
+
+class DestinationNotAllowed(HostFailed):
+    """`allow`: what an admin would have to; "": nothing would help."""
+
+    def __init__(
+        self, connection: DecryptedConnection, destination: str, why: str, *, field: str, allow: str = ""
+    ) -> None:
+        advice = f"; {allow_command_hint(connection, allow)}" if allow else ""
+        text = f"the connection {connection.name} may not reach {destination[:300]}: {why}{advice}"
+        super().__init__(text, code="address_refused", field=field, retryable=False)
+        self.allow = allow
+
+
+class ConnectionEgressPolicy:
+    """Both methods raise HostFailed."""
+
+    def __init__(
+        self, rules: Settings, node_paths: Iterable[str], lookup: resolver.AddressLookup = lookup_for_steps
+    ) -> None:
+        """`own`: files and folders of the node."""
+        self._rules = rules
+        self._node_paths = tuple(node_paths)
+        self._lookup = lookup
+
+    async def addresses(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
+        """All of the host, each checked."""
+        field = _field_with(connection, host)
+        try:
+            place = format_endpoint(host, port)
+        except HostInvalid as error:
+            field = field if 0 < port < 65536 else _field_with(connection, str(port))
+            raise DestinationNotAllowed(connection, repr(host), str(error), field=field) from None
+        host, widest = split_endpoint(place)[0], allow_private_addresses(self._rules)
+        try:
+            check_host(host, widest)
+            async with asyncio.timeout(lookup_s):
+                addresses = await resolver.addresses_of(host, port, self._lookup)
+            resolver.check_addresses(host, addresses, widest)
+        except UrlRefused as error:
+            why = f"{error}; only whoever runs the node can open that"
+            raise DestinationNotAllowed(connection, place, why, field=field) from None
+        except OSError as error:
+            why = "no answer in time" if isinstance(error, TimeoutError) else "no such host"
+            raise HostFailed(f"lookup {host}: {why}", code="connection_failed", field=field) from None
+        if place not in connection.allowed:
+            try:
+                check_host(host, self._rules)
+                resolver.check_addresses(host, addresses, self._rules)
+            except UrlRefused:
+                raise DestinationNotAllowed(
+                    connection, place, "it is no public address", field=field, allow=place
+                ) from None
+        return addresses
+
+    def path(self, connection: DecryptedConnection, path: str) -> str:
+        """Behind all links."""
+        field = _field_with(connection, path)
+        if not path.startswith("/") or not path.isprintable():
+            raise DestinationNotAllowed(
+                connection, repr(path), "name it from the root, as /data/shop.db", field=field
+            )
+        real = os.path.realpath(path)
+        if self._is_protected(real):
+            why = "it belongs to the node, its programs or the system; take another folder"
+            raise DestinationNotAllowed(connection, path, why, field=field)
+        folders = [os.path.realpath(each) for each in connection.allowed if each.startswith("/")]
+        if not any(is_within(real, folder) for folder in folders):
+            folder = real if os.path.isdir(real) else os.path.dirname(real)
+            raise DestinationNotAllowed(
+                connection, path, "its folder is not allowed", field=field, allow=folder.rstrip("/")
+            )
+        return real
+
+    def _is_protected(self, real: str) -> bool:
+        code = [
+            os.path.join(prefix, part) for prefix in (sys.prefix, sys.base_prefix) for part in ("bin", "lib")
+        ]
+        places = map(os.path.realpath, (*self._node_paths, *_SYSTEM_FOLDERS, *code))
+        return real.endswith((".py", ".pyc", ".pth", ".so")) or any(
+            is_within(real, place) or is_within(place, real) for place in places
+        )
+
+
+def allow_command_hint(connection: DecryptedConnection, destination: str) -> str:
+    """The command, for whoever may give it."""
+    whose = "" if connection.tenant == DEFAULT_TENANT else f"THAIYYAL_TENANT={connection.tenant} "
+    command = f"{whose}thaiyyal-node connections allow {connection.name} {shlex.quote(destination)}"
+    return f"an admin of the cluster allows it by `{command}`"
+
+
+def normalize_allowlist_entry(text: str) -> str:
+    """In its one spelling. Raises ValueError."""
+    if text.startswith("/"):
+        folder = normalize_folder(text)
+        if folder == "/" or any(is_within(folder, each) for each in _SYSTEM_FOLDERS):
+            raise ValueError("this folder belongs to the system; take one for data alone, as /data/shop")
+        if not text.isprintable() or "*" in text:
+            raise ValueError("a folder is named with all that is in it, without wildcards")
+        return folder
+    if "/" in text:
+        raise ValueError("this is neither HOST:PORT, as db.internal:5432, nor a folder from the root")
+    place = normalize_endpoint(text)
+    try:
+        check_host(split_endpoint(place)[0], allow_private_addresses(Settings()))
+    except UrlRefused:
+        raise ValueError("link-local and metadata addresses cannot be allowed for a connection") from None
+    return place
+
+
+def _field_with(connection: DecryptedConnection, text: str) -> str:
+    """That which names a host or a path; "": a server has named it."""
+    text = text.lower()
+    for name, value in connection.fields.items():
+        for each in map(str, value if isinstance(value, list) else str(value).split(",")):
+            each = each.strip().lower()
+            try:
+                if text in (each, urlsplit(each if "//" in each else f"//{each}").hostname):
+                    return name
+            except ValueError:
+                continue
+    return ""

@@ -1,0 +1,119 @@
+"""The type `http`, which is built in: what a named client is, kept by a tenant. Pure."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from node.authorization.hosts import format_endpoint
+from node.errors import Problem
+from node.language.errors import StepFailed
+from node.language.packages.descriptions import ConnectionTypeDescription
+from node.language.steps.base import NamedClient
+from node.language.steps.url_rules import split_url
+from node.language.v2.steps.http import checked_headers, request_url_of
+from node.worker.hosts.interfaces import DecryptedConnection
+
+_AUTHORIZATION: Final = "authorization"
+_SECRET_HEADERS: Final = frozenset({_AUTHORIZATION, "proxy-authorization", "cookie", "x-api-key", "api-key"})
+
+
+def _text(description: str, *, is_secret: bool = False) -> dict[str, Any]:
+    return {"type": "string", "description": description} | ({"x-secret": True} if is_secret else {})
+
+
+DESCRIPTION: Final = ConnectionTypeDescription(
+    does="A service that `http` steps name as their `client`.",
+    schema={
+        "type": "object",
+        "properties": {
+            "base_url": _text("Requests stay below it, such as https://billing.example.com/v1."),
+            "token": _text("Sent as `Authorization: Bearer TOKEN`.", is_secret=True),
+            "token_header": _text("Send the token as it is in this header instead, such as X-Api-Key."),
+            "user": _text("For Basic authentication."),
+            "password": _text("For Basic authentication.", is_secret=True),
+            "headers": {
+                "type": "object",
+                "additionalProperties": {"type": "string"},
+                "description": "Sent with each request. They are no secrets.",
+            },
+            "test_path": _text("What a test asks for by GET, below the base URL; it has to answer 2xx."),
+        },
+        "required": ["base_url"],
+        "additionalProperties": False,
+    },
+)
+
+
+def problems_of(fields: Mapping[str, Any], retained_secrets: Collection[str]) -> Iterator[Problem]:
+    """Of fields that fit the schema. `kept`: secrets that it has beside them."""
+    try:
+        host_and_port(fields["base_url"])
+        request_url_of({"url": ""}, NamedClient(fields["base_url"]))
+    except (ValueError, StepFailed):
+        text = "must be an address such as https://example.com/v1, without a user, .., ? and #"
+        yield Problem("fields.base_url", text)
+        return
+    try:
+        request_url_of({"url": fields.get("test_path", "")}, NamedClient(fields["base_url"]))
+    except StepFailed:
+        yield Problem("fields.test_path", "must be a path below the base URL, such as /me")
+    headers, token_header = fields.get("headers", {}), fields.get("token_header") or _AUTHORIZATION
+    for name, sent, text in (
+        ("headers", headers, "must be up to 100 headers, each a text of one line"),
+        ("token_header", {token_header: ""}, "must be the name of a header, such as X-Api-Key"),
+        ("token", {_AUTHORIZATION: fields.get("token", "")}, "must be a text of one line"),
+    ):
+        try:
+            checked_headers(sent)
+        except StepFailed:
+            yield Problem(f"fields.{name}", text)
+    if any(name.lower() in _SECRET_HEADERS or "{{" in value for name, value in headers.items()):
+        text = (
+            "these are shown to others, and take no templates; give a secret as `token`, with `token_header`"
+        )
+        yield Problem("fields.headers", text)
+    if ":" in fields.get("user", ""):
+        yield Problem("fields.user", "Basic authentication allows no colon in it")
+    has = {*retained_secrets, *(name for name, value in fields.items() if value)}
+    if "token" in has and has & {"user", "password"} and token_header.lower() == _AUTHORIZATION:
+        yield Problem(
+            "fields.token", "it would be sent in the same header as user and password; take one away"
+        )
+
+
+def host_and_port(base_url: str) -> str:
+    """`host:port`. Raises ValueError."""
+    parts, (scheme, host) = urlsplit(base_url), split_url(base_url)
+    if scheme not in ("http", "https") or "@" in parts.netloc or not set("?#").isdisjoint(base_url):
+        raise ValueError("no base URL")
+    return format_endpoint(host, parts.port if parts.port is not None else 443 if scheme == "https" else 80)
+
+
+def client_of(connection: DecryptedConnection) -> NamedClient:
+    """As a step uses it."""
+    fields = connection.fields
+    headers = {name.lower(): value for name, value in fields.get("headers", {}).items()}
+    if fields.get("user") or fields.get("password"):
+        headers[_AUTHORIZATION] = f"Basic {_basic_credentials(fields)}"
+    if token := fields.get("token"):
+        header = fields.get("token_header", "").lower()
+        headers[header or _AUTHORIZATION] = token if header else f"Bearer {token}"
+    return NamedClient(fields["base_url"], headers)
+
+
+def secrets_of(connection: DecryptedConnection) -> dict[str, str]:
+    """What is taken out of all that its requests lead to."""
+    found = {name: connection.fields[name] for name in connection.secrets}
+    return found | ({"login": _basic_credentials(connection.fields)} if "password" in found else {})
+
+
+def credential_field(connection: DecryptedConnection) -> str:
+    """That which is to be corrected after a 401."""
+    return "password" if connection.fields.get("user") or "password" in connection.secrets else "token"
+
+
+def _basic_credentials(fields: Mapping[str, Any]) -> str:
+    return base64.b64encode(f"{fields.get('user', '')}:{fields.get('password', '')}".encode()).decode()

@@ -1,0 +1,132 @@
+"""Connections with their secrets, for what runs on this node. See `node.worker.hosts.terms.Connections`."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from msgspec import json
+
+from node.cluster.background import NodeContext
+from node.cluster.vault_manager import KeyMissing
+from node.coordinator.state.resources.connections import StoredConnection, connection_in
+from node.features.integrations.connections.egress import ConnectionEgressPolicy, DestinationNotAllowed
+from node.features.integrations.connections.last_errors import ConnectionErrorTracker, LastConnectionError
+from node.features.integrations.connections.state import kept_connections_max, missing_connection_message
+from node.worker.broker.secret_stores import hidden_store_paths
+from node.worker.data_protection.redaction import Redactor, iter_secret_parts
+from node.worker.hosts.interfaces import DecryptedConnection, HostFailed
+
+_TEXT_CHARS: Final = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class StampedConnection(DecryptedConnection):
+    """`refused`: of one that is being tested, what an admin would have to allow."""
+
+    stamp: str = ""
+    refused: list[str] | None = field(default=None, compare=False)
+
+
+class NodeConnectionProvider:
+    """One for each node."""
+
+    def __init__(self, node: NodeContext, errors: ConnectionErrorTracker) -> None:
+        self._node = node
+        self._errors = errors
+        own = (
+            str(node.data_dir),
+            *node.worker.hidden,
+            *hidden_store_paths(node.worker.secret_stores.values()),
+        )
+        self._egress = ConnectionEgressPolicy(node.worker.language, own)
+        self._cache: dict[
+            tuple[str, str], tuple[bytes, StampedConnection]
+        ] = {}  # each with the value of its row
+
+    def opened(self, tenant: str, name: str) -> StampedConnection:
+        """The same object until it changes. Raises HostFailed."""
+        rows = self._node.vault.rows_of(tenant)
+        row, cached = rows.get(("connection", name)), self._cache.get((tenant, name))
+        if row is not None and cached is not None and cached[0] == row.value:
+            return cached[1]
+        self._cache.pop((tenant, name), None)
+        connection, encrypted = connection_in(rows, name), rows.get(("credentials", name))
+        if row is None or connection is None:
+            raise HostFailed(missing_connection_message(name), code="connection_missing", retryable=False)
+        found = self.decrypt(tenant, name, connection, encrypted.value if encrypted is not None else b"")
+        if len(self._cache) >= kept_connections_max:
+            del self._cache[next(iter(self._cache))]
+        self._cache[tenant, name] = row.value, found
+        return found
+
+    def decrypt(
+        self, tenant: str, name: str, connection: StoredConnection, credentials: bytes
+    ) -> StampedConnection:
+        """Also of one that is not kept. Raises HostFailed."""
+        fields = connection.fields
+        if credentials:
+            try:
+                fields |= json.decode(
+                    self._node.vault.decrypt_credentials(tenant, name, credentials), type=dict[str, Any]
+                )
+            except KeyMissing as error:
+                raise HostFailed(error.message, code=error.code) from None
+        return StampedConnection(
+            tenant, name, connection.type, fields, connection.secrets, connection.allowed, connection.stamp
+        )
+
+    async def reach(self, connection: DecryptedConnection, host: str, port: int) -> list[str]:
+        """Raises HostFailed."""
+        try:
+            return await self._egress.addresses(connection, host, port)
+        except DestinationNotAllowed as error:
+            _record_refusal(connection, error)
+            raise
+
+    def reach_path(self, connection: DecryptedConnection, path: str) -> str:
+        """Raises HostFailed."""
+        try:
+            return self._egress.path(connection, path)
+        except DestinationNotAllowed as error:
+            _record_refusal(connection, error)
+            raise
+
+    def tell(self, connection: DecryptedConnection, error: HostFailed | None) -> None:
+        """What is said of one that has changed since, or was never kept, does not count."""
+        stored = connection_in(self._node.vault.rows_of(connection.tenant), connection.name)
+        if (
+            stored is None
+            or not isinstance(connection, StampedConnection)
+            or stored.stamp != connection.stamp
+        ):
+            return
+        last_error = (
+            None
+            if error is None
+            else LastConnectionError(
+                stored.stamp, time.time(), self._node.node_id, *redact_error(connection, error)
+            )
+        )
+        self._errors.record(connection.tenant, connection.name, last_error)
+
+
+def redact_error(connection: DecryptedConnection, error: HostFailed) -> tuple[str, str, str]:
+    """Its code, text and field, as anybody may read them."""
+    return (
+        redact_text(connection, error.code)[:100],
+        redact_text(connection, error.message),
+        redact_text(connection, error.field)[:100],
+    )
+
+
+def redact_text(connection: DecryptedConnection, text: str) -> str:
+    """Without its secrets, and short."""
+    secrets = {name: connection.fields[name] for name in connection.secrets}
+    return Redactor(tuple(iter_secret_parts(connection.name, secrets))).text(text)[:_TEXT_CHARS]
+
+
+def _record_refusal(connection: DecryptedConnection, error: DestinationNotAllowed) -> None:
+    if isinstance(connection, StampedConnection) and connection.refused == [] and error.allow:
+        connection.refused.append(error.allow)

@@ -1,0 +1,174 @@
+"""What is asked of the leader about connections. Steps get them as they get secrets (cluster/vault_rows.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct, json
+
+from node.authorization.evaluator import PolicyResource
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.state.resources.connections import HTTP, StoredConnection, connection_in, types_in
+from node.errors import Conflict, NotFound, RequestInvalid
+from node.features.integrations.connections import state
+from node.tenants import name_of
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+users_named_max: Final = 100
+"""Workflows and schedules that are named as users of one connection; the others are counted."""
+
+
+class ConnectionUsers(Struct, array_like=True):
+    """`others`: that are too many, or not there for whoever asks."""
+
+    workflows: list[str] = []
+    schedules: list[str] = []
+    others: int = 0
+
+
+class ConnectionView(Struct, frozen=True, array_like=True):
+    """Without times it is a named client in the file of some node."""
+
+    name: str
+    connection: StoredConnection
+    users: ConnectionUsers
+    created_at: float | None = None
+    changed_at: float | None = None
+
+
+class ListConnections(Query[list[ConnectionView]], frozen=True):
+    """By name, from `first` on. `type` "": of any."""
+
+    method = "engine.connections"
+    asked_by = "any node"
+    tenant: str
+    first: str
+    limit: int
+    type: str = ""
+
+    async def execute(self, leader: Coordinator) -> list[ConnectionView]:
+        rows, clients = dict(leader.state.vault.of_tenant(self.tenant)), _named_clients(leader)
+        types = dict.fromkeys(clients, HTTP) | types_in(rows)
+        names = sorted(name for name, type in types.items() if name >= self.first and self.type in ("", type))
+        found = []
+        for name, users in (await _users_of(leader, self.tenant, names[: self.limit])).items():
+            if (connection := connection_in(rows, name)) is not None:
+                row = rows["connection", name]
+                found.append(ConnectionView(name, connection, users, row.created_at, row.changed_at))
+            else:
+                written = json.encode({"base_url": clients[name]}).decode()
+                found.append(ConnectionView(name, StoredConnection(HTTP, written, (), (), ""), users))
+        return found
+
+
+class PutConnectionMutation(Mutation[None], frozen=True, tag=340):
+    """See the command. Raises Conflict, Overloaded, RequestInvalid."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    connection: StoredConnection
+    credentials: Plain | None
+    instead_of: str
+    changed: tuple[str, ...]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        _reject_file_client(leader, self.tenant, self.name)
+        command = state.PutConnection(
+            self.tenant, self.name, self.connection, self.credentials, self.instead_of, self.changed
+        )
+        await leader.propose(command, size=len(self.connection.written) + len(self.credentials or b""))
+
+
+class DeleteConnectionMutation(Mutation[None], frozen=True, tag=341):
+    """Raises NotFound, and without `force` Conflict while it is used."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    force: bool
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.read_barrier()
+        _reject_file_client(leader, self.tenant, self.name)
+        if not self.force and (self.tenant, "connection", self.name) in leader.state.vault.rows:
+            users = (await _users_of(leader, self.tenant, [self.name]))[self.name]
+            named = [f"workflow {id}" for id in users.workflows] + [
+                f"schedule {id}" for id in users.schedules
+            ]
+            more = len(named[5:]) + users.others
+            if who := ", ".join(named[:5] + [f"{more} not named here"] * (more > 0)):
+                raise Conflict(
+                    f"the connection {self.name} is used by {who}; change these first, or remove it with --force"
+                )
+        try:
+            await leader.propose(state.DeleteConnection(self.tenant, self.name))
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+class AllowConnectionMutation(Mutation[None], frozen=True, tag=342):
+    """See the command. Raises NotFound, Overloaded."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    add: tuple[str, ...]
+    remove: tuple[str, ...]
+    stamp: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        _reject_file_client(leader, self.tenant, self.name)
+        await leader.propose(state.AllowConnection(self.tenant, self.name, self.add, self.remove, self.stamp))
+
+
+def file_client_error(name: str) -> RequestInvalid:
+    """For whoever wants more of a named client than to see it."""
+    text = f"{name} is a named client in a node's --http-clients file, and is only listed here"
+    return RequestInvalid(f"{text}; change that file, or take another name", code="conflict", status=409)
+
+
+def _reject_file_client(leader: Coordinator, tenant: str, name: str) -> None:
+    if (tenant, "connection", name) not in leader.state.vault.rows and name in _named_clients(leader):
+        raise file_client_error(name)
+
+
+def _named_clients(leader: Coordinator) -> dict[str, str]:
+    """Name -> base URL, of the nodes that are up."""
+    capabilities = [
+        each.capabilities
+        for each in leader.leader.scheduler.workers.values()
+        if each.capabilities is not None
+    ]
+    return {name: client.base_url for each in capabilities for name, client in each.clients.items()}
+
+
+async def _users_of(leader: Coordinator, tenant: str, names: Collection[str]) -> dict[str, ConnectionUsers]:
+    """Of a workflow count its newest version and those that a label points to."""
+    cluster_state, found = leader.state, {name: ConnectionUsers() for name in names}
+
+    def add(users: ConnectionUsers, to: list[str], name: str, workflow_id: str) -> None:
+        if len(to) < users_named_max and leader.authorizer.may_read(PolicyResource("Workflow", workflow_id)):
+            to.append(name)
+        else:
+            users.others += 1
+
+    async for key, workflow in scan_in_chunks(cluster_state.workflows.items()):
+        owner, id = name_of(key)
+        if owner == tenant and cluster_state.workflows.get(key) is workflow:
+            versions = [workflow.versions[-1], *(workflow[number] for number in workflow.labelled_versions())]
+            used = {
+                name for each in versions for name in cluster_state.definitions[each.plan].plan.connections
+            }
+            for name in used & found.keys():
+                add(found[name], found[name].workflows, id, id)
+    async for (owner, name), row in scan_in_chunks(cluster_state.more["schedules"].items()):
+        if owner == tenant and (users := found.get(getattr(row, "connection", ""))) is not None:
+            add(users, users.schedules, name, row.workflow)
+    return found

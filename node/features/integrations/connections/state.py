@@ -1,0 +1,137 @@
+"""Commands that change connections. Their rows are the vault's (node/coordinator/state/connections.py).
+
+The bounds here decide inside `apply`: another number is another rule.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.connections import CONNECTIONS_LEVEL, StoredConnection, connection_in
+from node.coordinator.state.resources.vault import VaultRow
+from node.coordinator.state.tables import encode
+
+kept_connections_max: Final = 10_000
+"""Of all tenants."""
+tenant_connections_bytes_max: Final = 16 * 1024 * 1024
+"""Of all connections of a tenant: a worker gets them in one message."""
+all_connections_bytes_max: Final = 128 * 1024 * 1024
+"""Of all tenants: they are in memory on every voter."""
+allowed_max: Final = 64
+"""Addresses and folders that are allowed for one connection."""
+
+
+class PutConnection(Command, frozen=True, tag=340):
+    """Keep one in the place of that with the stamp `instead_of`; "": of none. `credentials`: sealed; None: those that
+    it has. `changed`: names of fields."""
+
+    feature_level = CONNECTIONS_LEVEL
+    tenant: str
+    name: str
+    connection: StoredConnection
+    credentials: bytes | None
+    instead_of: str
+    changed: tuple[str, ...] = ()
+
+    def apply(self, context: ApplyContext) -> None:
+        vault = context.state.vault
+        existing = connection_in(vault.of_tenant(self.tenant), self.name)
+        if existing is not None and existing.stamp == self.connection.stamp:  # a repetition
+            return
+        if self.instead_of != (existing.stamp if existing is not None else ""):
+            raise Refusal("conflict", f"the connection {self.name} was changed by somebody else; try again")
+        if existing is None and vault.connections >= kept_connections_max:
+            text = f"the cluster has {vault.connections} connections; remove some"
+            raise Refusal("overloaded", text, limit="kept_connections_max")
+        values = {"connection": encode(self.connection)}
+        if self.credentials is not None:
+            values["credentials"] = self.credentials
+        _write(context, self.tenant, self.name, values)
+
+    def audit_description(self) -> AuditDescription:
+        about = f"{self.connection.type}: {', '.join(self.changed)}".removesuffix(": ")
+        return AuditDescription("putConnection", self.name, about)
+
+
+class DeleteConnection(Command, frozen=True, tag=341):
+    """With its credentials, and what was allowed for it."""
+
+    feature_level = CONNECTIONS_LEVEL
+    tenant: str
+    name: str
+
+    def apply(self, context: ApplyContext) -> None:
+        _existing_connection(context, self.tenant, self.name)
+        _write(context, self.tenant, self.name, {"connection": b"", "credentials": b""})
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteConnection", self.name)
+
+
+class AllowConnection(Command, frozen=True, tag=342):
+    """Change what it may reach beyond the rules of nodes."""
+
+    feature_level = CONNECTIONS_LEVEL
+    tenant: str
+    name: str
+    add: tuple[str, ...]
+    remove: tuple[str, ...]
+    stamp: str
+
+    def apply(self, context: ApplyContext) -> None:
+        existing = _existing_connection(context, self.tenant, self.name)
+        allowed = tuple(sorted({*existing.allowed, *self.add} - {*self.remove}))
+        if len(allowed) > allowed_max:
+            text = f"{len(allowed)} addresses and folders would be allowed for {self.name}; take some back"
+            raise Refusal("overloaded", text, limit="allowed_max")
+        if allowed != existing.allowed:
+            changed = replace(existing, allowed=allowed, stamp=self.stamp)
+            _write(context, self.tenant, self.name, {"connection": encode(changed)})
+
+    def audit_description(self) -> AuditDescription:
+        about = [*(f"+{each}" for each in self.add), *(f"-{each}" for each in self.remove)]
+        return AuditDescription("allowConnection", self.name, " ".join(about))
+
+
+def missing_connection_message(name: str) -> str:
+    """The same words wherever one is looked for."""
+    return (
+        f"there is no connection {name[:100]}; `thaiyyal-node connections list` shows them, `set` makes one"
+    )
+
+
+def _existing_connection(context: ApplyContext, tenant: str, name: str) -> StoredConnection:
+    existing = connection_in(context.state.vault.of_tenant(tenant), name)
+    if existing is None:
+        raise Refusal("not_found", missing_connection_message(name))
+    return existing
+
+
+def _write(context: ApplyContext, tenant: str, name: str, values: dict[str, bytes]) -> None:
+    """By kind of row; one that is empty goes."""
+    vault = context.state.vault
+    before = {kind: row for kind in values if (row := vault.rows.get((tenant, kind, name))) is not None}
+    more = sum(map(len, values.values())) - sum(len(row.value) for row in before.values())
+    for whose, size, bytes_max, limit in (
+        (
+            "tenant",
+            vault.connection_bytes[tenant],
+            tenant_connections_bytes_max,
+            "tenant_connections_bytes_max",
+        ),
+        ("cluster", vault.connection_bytes.total(), all_connections_bytes_max, "all_connections_bytes_max"),
+    ):
+        if more > 0 and size + more > bytes_max:
+            text = f"the connections of the {whose} would have {size + more} bytes; remove some"
+            raise Refusal("overloaded", text, limit=limit)
+    for kind, value in values.items():
+        if value:
+            created_at = before[kind].created_at if kind in before else context.now
+            vault.put_unchecked((tenant, kind, name), VaultRow(value, created_at, context.now))
+        elif kind in before:
+            vault.delete((tenant, kind, name))

@@ -1,0 +1,169 @@
+"""From the fields that somebody sends, and those that are kept, to a connection. Pure; no text shows a secret.
+
+A kept secret goes only where it went before. Which fields say where that is only a package's code knows, so all count
+that are not known to say something else.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from msgspec import json
+
+from node.authorization.step_schema import walk_policy_json
+from node.coordinator.state.resources.connections import HTTP, StoredConnection
+from node.errors import Problem, RequestInvalid
+from node.features.integrations.connections import http_type
+from node.language.packages.descriptions import Schema
+from node.language.packages.schema_validation import validate_against_schema
+from node.worker.data_protection.redaction import PART_CHARS_MIN
+
+connection_bytes_max: Final = 256 * 1024
+"""Of the fields of one that are no secrets: a cloud's bundle of certificates fits."""
+credentials_bytes_max: Final = 64 * 1024
+"""Of its secret fields together."""
+
+_NON_DESTINATION_FIELDS: Final = frozenset(
+    (
+        "user",
+        "username",
+        "database",
+        "schema",
+        "sender",
+        "model",
+        "prefix",
+        "read_only",
+        "headers",
+        "test_path",
+        "time_zone",
+        "keys_table",
+    )
+)
+_QUANTITY_FIELD: Final = re.compile(r".*(_s|_ms|_days|_max|_size|timeout)")
+_CREDENTIAL_FIELD: Final = re.compile(r".*(password|passphrase|token|key|secret)")
+_LOGIN_IN_URL: Final = re.compile(r"://[^/@:\s]*:[^/@\s]+@")
+
+
+@dataclass(frozen=True, slots=True)
+class EditedConnection:
+    """`secrets`: those that are new; the others of `connection.secrets` are kept. `changed`: names of fields."""
+
+    connection: StoredConnection
+    secrets: dict[str, Any] = field(repr=False)
+    changed: tuple[str, ...]
+
+
+def merge_fields(
+    type: str, schema: Schema, given: Mapping[str, Any], existing: StoredConnection | None, stamp: str
+) -> EditedConnection:
+    """None takes a field away. Of another type nothing is kept. Raises RequestInvalid."""
+    if existing is None or existing.type != type:
+        existing = StoredConnection(type, "{}", (), (), "")
+    before, properties = existing.fields, schema.get("properties", {})
+    secret_names = {name for name, each in properties.items() if _is_secret(each, schema)} | {
+        *existing.secrets
+    }
+    fields = {
+        name: value
+        for name, value in {**before, **given}.items()
+        if value is not None and (value != "" or name not in secret_names)
+    }
+    retained_secrets = [name for name in existing.secrets if name not in given]
+    changed = sorted(
+        name for name in given if name in existing.secrets or fields.get(name) != before.get(name)
+    )
+    plain = {name: value for name, value in fields.items() if name not in secret_names}
+    secrets = {name: value for name, value in fields.items() if name in secret_names}
+    encoded = json.encode(plain)
+    check_size("fields", encoded, connection_bytes_max, "connection_bytes_max")
+
+    problems = [*_password_in_url_problems(plain), *_short_secret_problems(secrets)] or list(
+        _schema_problems(schema, fields, secret_names, retained_secrets)
+    )
+    problems += [
+        Problem(f"fields.{name[:100]}", f"a connection of type {type} has no such field")
+        for name in [
+            *(each for each in given if each not in {*fields, *before, *secret_names}),
+            *retained_secrets,
+        ]
+        if name not in properties
+    ]
+    if not problems and type == HTTP:
+        problems += http_type.problems_of(fields, retained_secrets)
+    redirecting = [
+        name for name in changed if _changes_destination(name, before, fields, properties, secret_names)
+    ]
+    if redirecting and not problems:
+        text = f"give it again: with another {redirecting[0]} the kept one might be sent somewhere else"
+        problems += [Problem(f"fields.{name}", text, "secret_needed") for name in retained_secrets]
+    if problems:
+        raise validation_error(*problems[:50])
+    connection = StoredConnection(
+        type, encoded.decode(), tuple(sorted([*retained_secrets, *secrets])), existing.allowed, stamp
+    )
+    return EditedConnection(connection, secrets, tuple(changed))
+
+
+def validation_error(*problems: Problem) -> RequestInvalid:
+    """The first one is its text."""
+    return RequestInvalid(f"{problems[0].path}: {problems[0].message}", problems=problems)
+
+
+def check_size(what: str, encoded: bytes, bytes_max: int, limit: str) -> None:
+    """Raises RequestInvalid."""
+    if len(encoded) > bytes_max:
+        raise validation_error(
+            Problem("fields", f"the {what} have {len(encoded)} bytes (limit: {limit}={bytes_max})")
+        )
+
+
+def _is_secret(field_schema: Schema, root_schema: Schema) -> bool:
+    """Also one that has a secret somewhere in it."""
+    parts = [part for part in walk_policy_json(field_schema) if isinstance(part, dict)]
+    if any("$ref" in part for part in parts):
+        parts += [part for part in walk_policy_json(root_schema.get("$defs")) if isinstance(part, dict)]
+    return any(part.get("x-secret") is True for part in parts)
+
+
+def _changes_destination(
+    name: str, before: Mapping[str, Any], after: Mapping[str, Any], properties: Schema, secret_names: set[str]
+) -> bool:
+    if name in secret_names:
+        return not _CREDENTIAL_FIELD.fullmatch(name)
+    default = properties.get(name, {}).get("default")
+    is_harmless = name in _NON_DESTINATION_FIELDS or _QUANTITY_FIELD.fullmatch(name)
+    return not is_harmless and before.get(name, default) != after.get(name, default)
+
+
+def _schema_problems(
+    schema: Schema, fields: dict[str, Any], secret_names: set[str], retained_secrets: list[str]
+) -> Iterator[Problem]:
+    required = [name for name in schema.get("required", ()) if name not in retained_secrets]
+    for problem in validate_against_schema({**schema, "required": required}, fields, "fields"):
+        name = re.split(r"[.\[]", problem.path.removeprefix("fields."))[0]
+        if name in secret_names and name in fields:
+            text = (
+                "this is not what the field takes; `thaiyyal-node connections types TYPE` says what that is"
+            )
+            yield Problem(f"fields.{name}", text)
+        else:
+            yield Problem(problem.path, problem.message)
+
+
+def _password_in_url_problems(plain: Mapping[str, Any]) -> Iterator[Problem]:
+    for name, value in plain.items():
+        if any(isinstance(part, str) and _LOGIN_IN_URL.search(part) for part in walk_policy_json(value)):
+            text = (
+                "this field is shown to others, and its address holds a password; give that in a secret field"
+            )
+            yield Problem(f"fields.{name[:100]}", text)
+
+
+def _short_secret_problems(secrets: Mapping[str, Any]) -> Iterator[Problem]:
+    for name, value in secrets.items():
+        if any(isinstance(part, str) and 0 < len(part) < PART_CHARS_MIN for part in walk_policy_json(value)):
+            text = f"a secret has {PART_CHARS_MIN} characters or more: a shorter one could not be kept out of results"
+            yield Problem(f"fields.{name}", text, "secret_too_short")

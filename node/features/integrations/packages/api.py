@@ -1,0 +1,240 @@
+"""/v1/packages, and what adding one takes: /v1/machines to know which wheels, /v1/wheels to send them."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import re
+from pathlib import Path
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+
+from node.api.openapi.schema import CREATE_PROBLEMS, CURSOR_QUERY, LIMIT_QUERY, query
+from node.api.requests.uploads import receive_to_file
+from node.api.responses.problems import invalid_query, invalid_value
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.api.shared.payload_transfers import PayloadTransferLimits, spool_files
+from node.authorization.permissions import Permission
+from node.cluster.package_cache import package_not_found
+from node.cluster.payloads.sources import FileSource
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.errors import Conflict, TooLarge
+from node.features.integrations.packages import render
+from node.features.integrations.packages.background import PackageService
+from node.features.integrations.packages.queries import (
+    GetPackageDependents,
+    GetPackageStatus,
+    RemovePackageMutation,
+)
+from node.features.integrations.packages.state import packages_max, wheel_bytes_max, wheels_max
+
+TAG: Final = "packages"
+TAG_ABOUT: Final = "Steps, connections and triggers that come as wheels"
+SCHEMAS: Final = render.SCHEMAS
+
+UPLOAD_RETENTION_S: Final = 86_400.0
+"""Of a wheel that no package has."""
+_FILE: Final = r"[A-Za-z0-9][A-Za-z0-9._+!-]{0,220}\.whl"
+
+Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
+Name = Annotated[str, Meta(min_length=1, max_length=200)]
+
+
+class WheelSent(Struct, frozen=True, forbid_unknown_fields=True):
+    """What `PUT /v1/wheels/{file}` has answered. `machines`: the kinds that it was resolved for, by their names."""
+
+    file: Annotated[str, Meta(pattern=rf"^{_FILE}$(?!\n)")]
+    payload: Hash
+    sha256: Hash
+    bytes: int = 0
+    machines: Annotated[list[Name], Meta(max_length=100)] = []
+
+
+class PackageBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/packages`. `name`: where several wheels have steps. `partial`: also if some members have no build."""
+
+    wheels: Annotated[list[WheelSent], Meta(min_length=1, max_length=wheels_max)]
+    name: Name | None = None
+    partial: bool = False
+
+
+@Route(
+    "GET /v1/packages",
+    "listPackages",
+    Permission.WORKFLOWS,
+    {200: "Packages"},
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 503),
+    resource="Some",
+)
+async def list_packages(call: Call) -> AnyReply:
+    """A row for each version: in order of names, the newest first."""
+    given, catalog = call.query(), call.node.catalog
+    cursor = given.get("cursor") or "0"
+    if not re.fullmatch("[0-9]{1,6}", cursor):
+        raise invalid_query("cursor", "is the `next_cursor` of the page before")
+    end = int(cursor) + given.integer("limit", packages_max)
+    await catalog.refresh()
+    rows, installed = catalog.rows, catalog.known
+    pins = list(installed)[int(cursor) : end]
+    nodes = await call.call_leader(GetPackageStatus(pins)) if pins else {}
+    found = [render.row_object(rows[pin], installed, nodes[pin], call.caller) for pin in pins]
+    return Reply(as_json({"packages": found, "next_cursor": str(end) if end < len(installed) else None}))
+
+
+@Route(
+    "GET /v1/packages/{name}",
+    "getPackage",
+    Permission.WORKFLOWS,
+    {200: "Package"},
+    problems=(400, 404, 503),
+    resource="Some",
+)
+async def get_package(call: Call) -> AnyReply:
+    """`NAME==VERSION`, or the newest of a name: what is in it, which nodes have it, and what needs it."""
+    return Reply(as_json(await _package_details(call, (await _matching_pins(call))[0])))
+
+
+@Route(
+    "POST /v1/packages",
+    "addPackage",
+    Permission.CLUSTER_ADMIN,
+    {200: "Package", 201: "Package"},
+    body=PackageBody,
+    problems=CREATE_PROBLEMS,
+    is_node_local=True,
+)
+async def add_package(call: Call) -> AnyReply:
+    """Try uploaded wheels, and give them to every node. A version that is there gets those for further machines."""
+    from node.features.integrations.packages.installation import install_package
+
+    body, service = await call.read(PackageBody), call.node.service(PackageService)
+    service.check_may_add()
+    async with service.add_lock:
+        pin, is_new = await install_package(call, service, body)
+    return Reply(as_json(await _package_details(call, pin)), status=201 if is_new else 200)
+
+
+@Route(
+    "DELETE /v1/packages/{name}",
+    "removePackage",
+    Permission.CLUSTER_ADMIN,
+    {204: None},
+    parameters=(
+        query("drop_versions", {"type": "boolean"}, "With the old versions of workflows that have it."),
+    ),
+    problems=(400, 404, 409, 429, 503, 507),
+    row="packages name",
+)
+async def remove_package(call: Call) -> AnyReply:
+    """Remove a version that nothing needs: `NAME==VERSION`, or the only one of a name."""
+    pins = await _matching_pins(call)
+    if len(pins) > 1:
+        raise Conflict(f"there are several versions; say which one: {', '.join(pins[:10])}")
+    await call.call_leader(RemovePackageMutation(pins[0], call.query().flag("drop_versions")))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "GET /v1/machines",
+    "listMachines",
+    Permission.CLUSTER_ADMIN,
+    {200: "Machines"},
+    problems=(400, 409, 503),
+    is_dry_run=True,
+)
+async def list_machines(call: Call) -> AnyReply:
+    """The Pythons and processors among the members, with the tags of the wheels that each kind takes."""
+    call.query()
+    service = call.node.service(PackageService)
+    service.check_may_add()
+    found = await service.machines()
+    machines = [
+        {
+            "name": each.name,
+            "python": each.python,
+            "platform": each.platform,
+            "markers": each.markers,
+            "tags": each.tags,
+            "nodes": nodes,
+        }
+        for each, nodes in found.kinds
+    ]
+    return Reply(as_json({"machines": machines, "unasked": found.unasked}))
+
+
+@Route(
+    "PUT /v1/wheels/{file}",
+    "putWheel",
+    Permission.CLUSTER_ADMIN,
+    {201: "Wheel"},
+    any_body=True,
+    problems=CREATE_PROBLEMS,
+    is_dry_run=True,
+    is_audited=True,
+)
+async def put_wheel(call: Call) -> AnyReply:
+    """Store a wheel of up to 64 MiB for a day, for `POST /v1/packages`. Damaged copies of it are mended."""
+    call.query()
+    file, payloads = call.parameters["file"], call.node.payloads
+    if not re.fullmatch(_FILE, file):
+        raise invalid_value("file", "is the name of a wheel, such as acme-1.0.0-py3-none-any.whl")
+    call.node.service(PackageService).check_may_add()
+    too_large = TooLarge(f"{file} has more than {wheel_bytes_max} bytes (limit: wheel_bytes_max)")
+    with (
+        call.server.singleton(PayloadTransferLimits).uploads.reserve(),
+        spool_files(payloads.spool, 1) as [path],
+    ):
+        size = await receive_to_file(call, path, wheel_bytes_max, too_large)
+        if not size:
+            raise invalid_value("file", "the body is empty; send the wheel itself: with curl, -T FILE")
+        sha256 = await asyncio.to_thread(_sha256, path)
+        reference = await payloads.keep(
+            FileSource(path), tenant=CLUSTER, keep_s=UPLOAD_RETENTION_S, repair=True
+        )
+    return Reply(
+        as_json({"file": file, "payload": reference.hash.hex(), "sha256": sha256, "bytes": size}), status=201
+    )
+
+
+async def _matching_pins(call: Call) -> list[str]:
+    """Those that the path names, the newest first. Raises NotFound."""
+    call.query()
+    name, has_version, version = call.parameters["name"].partition("==")
+    await call.node.catalog.refresh()
+    versions = call.node.catalog.known.versions(re.sub(r"[-_.]+", "-", name).lower())
+    pins = [
+        each.pin
+        for each in versions
+        if not has_version or _canonical_version(version) == _canonical_version(each.version)
+    ]
+    pins = [pin for pin in pins if pin.endswith(f"=={version}")] or pins
+    if not pins:
+        raise package_not_found(call.parameters["name"])
+    return pins
+
+
+async def _package_details(call: Call, pin: str) -> dict[str, Any]:
+    row, installed = await call.node.catalog.row(pin), call.node.catalog.known
+    dependents, nodes = (
+        await call.call_leader(GetPackageDependents(pin)),
+        await call.call_leader(GetPackageStatus([pin])),
+    )
+    return render.row_object(row, installed, nodes[pin], call.caller) | render.details_object(
+        row, installed, dependents
+    )
+
+
+def _canonical_version(version: str) -> str:
+    """`1.0` is `1.0.0`, as when it was added."""
+    from packaging.utils import canonicalize_version
+
+    return canonicalize_version(version[:200])
+
+
+def _sha256(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()

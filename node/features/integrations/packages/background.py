@@ -1,0 +1,136 @@
+"""The parts of this feature on one node, and what other nodes ask of them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final, Self
+
+import msgspec
+
+from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.state.feature_levels import level_not_reached_error
+from node.coordinator.state.resources.packages import PACKAGES_LEVEL
+from node.coordinator.state.tables import encode
+from node.errors import RequestInvalid, ThaiyyalError, Unavailable
+from node.features.integrations.packages.distribution import FOLLOW, PackageDistributor
+from node.features.integrations.packages.environments import PackageEnvironments
+from node.features.integrations.packages.folders import PackageFolders
+from node.features.integrations.packages.machines import ClusterMachines, MachineKind, own_machine
+from node.sites import site_of
+
+MACHINE: Final = "packages.machine"
+MACHINES: Final = "packages.machines"
+_CALL_TIMEOUT_S: Final = 10.0
+_RETRY_S: Final = 1.0
+
+
+class PackageService(BackgroundService):
+    """Without packages it only waits."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(node)
+
+    def __init__(self, node: NodeContext) -> None:
+        self.node = node
+        self.folders = PackageFolders(node.data_dir.absolute() / "packages", node.payloads)
+        self.environments = PackageEnvironments(node.catalog, self.folders, node.hosts.forget)
+        self.add_lock = asyncio.Lock()
+        self._distributor = (
+            PackageDistributor(node.coordinator, node.calls) if node.coordinator is not None else None
+        )
+        self._changes = b""  # as the leader has counted them
+        node.hosts.use_packages(self.environments)
+        node.catalog.unpacked = self.environments.unpacked
+        node.calls.serve(FOLLOW, self._on_sync)
+        node.calls.serve(MACHINE, self._on_machine)
+        node.calls.serve(MACHINES, self._on_machines)
+
+    async def run(self) -> None:
+        """See Part."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._clean_up_after_restart(), name="packages of the last run")
+            await (self._distributor.run() if self._distributor is not None else asyncio.Event().wait())
+
+    async def close(self) -> None:
+        """See Part."""
+        await self.environments.close()
+
+    def check_may_add(self) -> None:
+        """Before anything is stored or tried. Raises RequestInvalid, Conflict, Unavailable."""
+        if self.node.site.is_witness:
+            text = "a witness runs no code, so it cannot try a package: ask another node that may vote"
+            raise RequestInvalid(
+                f"{text} (`thaiyyal-node members` shows them)", code="role_forbidden", status=403
+            )
+        if self.node.coordinator is None:
+            text = "a worker adds no packages: ask a node that may vote (`thaiyyal-node members` shows them)"
+            raise RequestInvalid(text, code="role_forbidden", status=403)
+        if self.node.level() < PACKAGES_LEVEL:
+            raise level_not_reached_error(
+                PACKAGES_LEVEL, self.node.coordinator.state.membership.members.values()
+            )
+
+    async def machines(self) -> ClusterMachines:
+        """By way of the leader, which alone can call every member. Raises Unavailable."""
+        leader = await self.node.watch.wait(_CALL_TIMEOUT_S)
+        try:
+            response = await self.node.calls.call(leader, MACHINES, b"", timeout_s=2 * _CALL_TIMEOUT_S)
+        except ThaiyyalError as error:
+            raise Unavailable(f"the members could not be asked for their Pythons: {error.message}") from error
+        return msgspec.msgpack.decode(response, type=ClusterMachines)
+
+    async def _clean_up_after_restart(self) -> None:
+        """The last package may have been removed while this node was down: then no leader calls."""
+        directory = self.folders.directory
+        while directory.is_dir() and any(directory.iterdir()):
+            with contextlib.suppress(ThaiyyalError):
+                await self._sync()
+                return
+            await asyncio.sleep(_RETRY_S)
+
+    async def _sync(self) -> dict[str, str]:
+        if self.node.site.is_witness:
+            raise Unavailable("a witness has no packages")
+        if self.node.level() < PACKAGES_LEVEL:  # the catalog would be empty, and every folder unwanted
+            raise Unavailable("this node has not heard of the cluster's feature level yet")
+        return await self.environments.sync()
+
+    async def _on_sync(self, caller: str, changes: bytes) -> bytes:
+        if changes != self._changes:
+            self._changes = changes
+            self.environments.retry_now()
+        return encode(await self._sync())
+
+    async def _on_machine(self, caller: str, payload: bytes) -> bytes:
+        return encode(await asyncio.to_thread(own_machine))
+
+    async def _on_machines(self, caller: str, payload: bytes) -> bytes:
+        leader = self.node.coordinator
+        if leader is None or not leader.is_leading:
+            raise Unavailable("the leader has changed")
+        members = {
+            id: each
+            for id, each in leader.state.membership.members.items()
+            if not site_of(each.labels).is_witness
+        }
+        kinds: dict[str, tuple[MachineKind, list[str]]] = {}
+
+        async def query_member(id: str) -> None:
+            with contextlib.suppress(ThaiyyalError, msgspec.MsgspecError, KeyError):
+                response = await self.node.calls.call(id, MACHINE, b"", timeout_s=_CALL_TIMEOUT_S)
+                machine = msgspec.msgpack.decode(response, type=MachineKind)
+                kinds.setdefault(machine.name, (machine, []))[1].append(id)
+                del members[id]
+
+        await asyncio.gather(
+            *[
+                query_member(id)
+                for id, each in members.items()
+                if each.up or id in (caller, self.node.node_id)
+            ]
+        )
+        found = [(machine, sorted(ids)) for _, (machine, ids) in sorted(kinds.items())]
+        return encode(ClusterMachines(found, sorted(members)))

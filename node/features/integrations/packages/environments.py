@@ -1,0 +1,146 @@
+"""The packages of the cluster on this node: which are unpacked, which are on their way, and why others are not."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from node.cluster.package_cache import PackageCache
+from node.coordinator.leader.scheduling.worker_selection import UNPACKING
+from node.coordinator.state.resources.packages import StoredPackage, Wheel
+from node.errors import ThaiyyalError
+from node.features.integrations.packages.folders import PackageFolders, PackageNotUnpacked
+from node.features.integrations.packages.machines import own_machine
+from node.language.packages.descriptions import PackageDescription
+
+log = logging.getLogger(__name__)
+
+_REPORT_WITHIN_S: Final = 1.0  # the leader hears after so long at the latest how things stand
+_RETRY_S_MAX: Final = 300.0
+
+
+@dataclass(slots=True)
+class _Environment:
+    revision: str = ""  # that was last worked on
+    path: Path | None = None  # that hosts were given
+    wheels: list[Wheel] = field(default_factory=list)
+    work: asyncio.Task[None] | None = None
+    problem: str = UNPACKING
+    pause_s: float = 1.0
+    retry_at: float = 0.0
+
+
+class PackageEnvironments:
+    """See node.worker.hosts.terms.Packages."""
+
+    def __init__(
+        self, catalog: PackageCache, folders: PackageFolders, forget: Callable[[str], Awaitable[None]]
+    ) -> None:
+        """`forget` ends the hosts of a pin."""
+        self._catalog = catalog
+        self._folders = folders
+        self._forget = forget
+        self._by_pin: dict[str, _Environment] = {}
+        self._sync_lock = asyncio.Lock()
+        self._loop = asyncio.get_running_loop()
+
+    async def described(self, pin: str) -> PackageDescription:
+        return (await self._catalog.row(pin)).described
+
+    async def folder(self, pin: str) -> Path:
+        environment = self._start_if_due(await self._catalog.row(pin))
+        if environment.work is not None:
+            await asyncio.wait([environment.work])
+        if environment.problem or environment.path is None:
+            raise PackageNotUnpacked(f"this node lacks {pin}: {environment.problem}")
+        return environment.path
+
+    def unpacked(self) -> dict[str, list[Wheel]]:
+        """By pin; a package's own wheel is the first."""
+        return {pin: each.wheels for pin, each in sorted(self._by_pin.items()) if not each.problem}
+
+    def retry_now(self) -> None:
+        """Somebody has added something: what has failed may work now."""
+        for each in self._by_pin.values():
+            if each.problem:
+                each.retry_at, each.problem = 0.0, UNPACKING
+
+    async def sync(self) -> dict[str, str]:
+        """Come closer to what the cluster has. By pin: why this node lacks it, or "". Raises Unavailable."""
+        async with self._sync_lock:
+            await self._catalog.refresh()
+            for pin in self._by_pin.keys() - self._catalog.rows.keys():
+                await _stop(self._by_pin.pop(pin))
+                await self._forget(pin)
+            if works := [
+                work for row in self._catalog.rows.values() if (work := self._start_if_due(row).work)
+            ]:
+                await asyncio.wait(works, timeout=_REPORT_WITHIN_S)
+            await self._remove_unused()
+            return {pin: each.problem for pin, each in self._by_pin.items()}
+
+    async def close(self) -> None:
+        """What is half unpacked goes."""
+        for each in list(self._by_pin.values()):
+            await _stop(each)
+
+    async def _remove_unused(self) -> None:
+        """Only when it is known of every package which folder is its own."""
+        settled = {pin: each.revision for pin, each in self._by_pin.items() if each.work is None}
+        if settled == {pin: row.revision for pin, row in self._catalog.rows.items()}:
+            with contextlib.suppress(OSError):  # the next look tries again
+                await self._folders.remove_all_except(
+                    {each.path for each in self._by_pin.values() if each.path}
+                )
+
+    def _start_if_due(self, row: StoredPackage) -> _Environment:
+        """With work under way, if any is due."""
+        each = self._by_pin.setdefault(row.described.pin, _Environment())
+        if each.work is not None:
+            return each
+        if each.revision != row.revision or (not each.problem and each.path and not each.path.is_dir()):
+            each.revision, each.problem, each.retry_at = row.revision, UNPACKING, 0.0
+        if each.problem and each.retry_at <= self._loop.time():
+            each.work = self._loop.create_task(self._unpack(row, each), name="packages.unpack")
+        return each
+
+    async def _unpack(self, row: StoredPackage, each: _Environment) -> None:
+        pin = row.described.pin
+        try:
+            wheels = await asyncio.to_thread(_own_wheels, row)
+            if each.path not in (None, self._folders.path_of(wheels)):
+                each.path = None
+                await self._forget(pin)
+            each.path, each.wheels, each.problem = await self._folders.ensure_unpacked(wheels), wheels, ""
+            log.info("a package is ready", extra={"event": "packages.ready", "package": pin})
+        except ThaiyyalError as error:
+            if each.problem != error.message:
+                log.warning(
+                    "this node lacks a package",
+                    extra={"event": "packages.lacking", "package": pin, "reason": error.message},
+                )
+            each.problem, each.pause_s = error.message, min(2 * each.pause_s, _RETRY_S_MAX)
+            each.retry_at = self._loop.time() + each.pause_s
+        finally:
+            each.work = None
+
+
+def _own_wheels(row: StoredPackage) -> list[Wheel]:
+    from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+
+    try:
+        return select_wheels(row.described.name, row.wheels, own_machine())
+    except NoCompatibleBuild as error:
+        advice = "`thaiyyal-node packages add` of the same version, while this node is up, adds wheels for it"
+        raise PackageNotUnpacked(f"{error.message}; {advice}") from None
+
+
+async def _stop(environment: _Environment) -> None:
+    if (work := environment.work) is not None:
+        work.cancel()
+        await asyncio.wait([work])

@@ -1,0 +1,152 @@
+"""`packages/` of a data directory: a folder for each environment, named by what is in it, and renamed into place when
+it is complete. Whatever else lies there is work under way, or left of a crash."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import hashlib
+import os
+import secrets
+import shutil
+import sys
+from collections import Counter
+from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from node.cluster.payloads.service import PayloadService
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.resources.packages import Wheel
+from node.errors import StorageFull, ThaiyyalError, Unavailable
+
+unpack_s_max: Final = 600.0
+"""For unpacking and compiling one package on one node."""
+_CONCURRENCY: Final = 2
+
+
+class PackageNotUnpacked(ThaiyyalError):
+    """This node has no environment of a package; the text says why."""
+
+    code = "package_missing"
+    definite = True
+
+
+class PackageFolders:
+    """Owner of the directory."""
+
+    def __init__(self, directory: Path, payloads: PayloadService) -> None:
+        self.directory = directory
+        self._payloads = payloads
+        self._reservations: Counter[Path] = Counter()
+        self._slots = asyncio.Semaphore(_CONCURRENCY)
+
+    def path_of(self, wheels: Sequence[Wheel]) -> Path:
+        """The first one is the package's own."""
+        content = " ".join([sys.implementation.cache_tag, *(each.sha256 for each in wheels)])
+        digest = hashlib.sha256(content.encode()).hexdigest()[:16]
+        return self.directory / f"{wheels[0].name}-{wheels[0].version}-{digest}"
+
+    @contextlib.contextmanager
+    def reserved(self, path: Path) -> Iterator[None]:
+        """It is not removed meanwhile."""
+        self._reservations[path] += 1
+        try:
+            yield
+        finally:
+            self._reservations -= Counter([path])
+
+    @contextlib.asynccontextmanager
+    async def scratch(self) -> AsyncIterator[Path]:
+        """An empty folder that is gone afterwards. Raises OSError."""
+        path = self.directory / f".{secrets.token_hex(8)}"
+        with self.reserved(path):
+            path.mkdir(parents=True)
+            self.directory.chmod(0o755)
+            try:
+                yield path
+            finally:
+                await asyncio.to_thread(shutil.rmtree, path, ignore_errors=True)
+
+    async def fetch(self, payload: str, path: Path) -> str:
+        """A stored wheel into a file; its SHA-256. Raises NotFound, Unavailable, StorageFull, OSError."""
+        digest = hashlib.sha256()
+        with path.open("wb") as file:
+            async for chunk in self._payloads.read(bytes.fromhex(payload), CLUSTER):
+                if shutil.disk_usage(path).free - len(chunk) < self._payloads.settings.disk_reserve_bytes:
+                    raise self._disk_full_error()
+                digest.update(chunk)
+                await asyncio.to_thread(file.write, chunk)
+        return digest.hexdigest()
+
+    async def ensure_unpacked(self, wheels: Sequence[Wheel]) -> Path:
+        """Their environment, unless it is there. Raises ThaiyyalError."""
+        path = self.path_of(wheels)
+        if path.is_dir():
+            return path
+        try:
+            async with self._slots, self.scratch() as scratch:
+                for wheel in wheels:
+                    await self._fetch_verified(wheel, scratch / wheel.file)
+                await self._unpack(scratch / "site", [scratch / wheel.file for wheel in wheels])
+                if not path.is_dir():
+                    (scratch / "site").rename(path)
+        except OSError as error:
+            raise PackageNotUnpacked(
+                f"it cannot be written to the data directory ({error.strerror})"
+            ) from error
+        return path
+
+    async def remove_all_except(self, in_use: Collection[Path]) -> None:
+        """Each loses its name first: no half of an environment ever has one. Raises OSError."""
+        found = self.directory.iterdir() if self.directory.is_dir() else ()
+        if unwanted := [each for each in found if each not in in_use and each not in self._reservations]:
+            async with self.scratch() as scratch:
+                for each in unwanted:
+                    each.rename(scratch / each.name)
+
+    def _disk_full_error(self) -> StorageFull:
+        reserve = self._payloads.settings.disk_reserve_bytes >> 20
+        return StorageFull(
+            f"the disk of the data directory has no room for the package beside the {reserve} MiB that are kept for "
+            "the log: make room"
+        )
+
+    async def _fetch_verified(self, wheel: Wheel, path: Path) -> None:
+        try:
+            reason = "" if await self.fetch(wheel.payload, path) == wheel.sha256 else "it has another hash"
+        except Unavailable as error:
+            reason = error.message
+        if reason:
+            raise PackageNotUnpacked(
+                f"the stored {wheel.file} is damaged or out of reach ({reason[:300]}); if all voters are up, "
+                "`thaiyyal-node packages add` with the same wheels mends it"
+            )
+
+    async def _unpack(self, folder: Path, wheels: Sequence[Path]) -> None:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", f"{__package__}.unpack"),
+            *map(str, (folder, self._payloads.settings.disk_reserve_bytes, *wheels)),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.PIPE,
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(path or os.getcwd() for path in sys.path)},
+        )
+        try:
+            async with asyncio.timeout(unpack_s_max):
+                _, stderr = await process.communicate()
+        except TimeoutError:
+            raise PackageNotUnpacked(
+                f"it was not unpacked within {unpack_s_max:g} s (limit: unpack_s_max)"
+            ) from None
+        finally:
+            if process.returncode is None:
+                with contextlib.suppress(ProcessLookupError):
+                    process.kill()
+                await process.wait()
+        if process.returncode == errno.ENOSPC:
+            raise self._disk_full_error()
+        if process.returncode:
+            last = stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise PackageNotUnpacked(last[:500] or f"unpacking it ended with status {process.returncode}")

@@ -1,0 +1,215 @@
+"""From uploaded wheels to a package of the cluster: they are read, chosen for each kind of machine, and tried in a host
+of this node. A version that is there never changes what a machine has; it only gets wheels for others."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.leader.scheduling.sandbox_rules import is_python
+from node.coordinator.state.resources.packages import StoredPackage, Wheel
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, NotFound, RequestInvalid, StorageFull, ThaiyyalError, TooLarge
+from node.features.integrations.packages.folders import PackageNotUnpacked
+from node.features.integrations.packages.machines import ClusterMachines, own_machine
+from node.features.integrations.packages.queries import AddPackageMutation
+from node.features.integrations.packages.state import described_bytes_max, package_bytes_max, wheels_max
+from node.features.integrations.packages.wheel_files import (
+    ENTRY_POINT_GROUP,
+    InspectedWheel,
+    find_package_wheel,
+    invalid_package,
+    read_wheel,
+)
+from node.features.integrations.packages.wheel_selection import NoCompatibleBuild, select_wheels
+from node.language.packages.descriptions import PackageDescription
+from node.worker.hosts.interfaces import HostFailed
+
+if TYPE_CHECKING:
+    from node.api.server import Call
+    from node.features.integrations.packages.api import PackageBody, WheelSent
+    from node.features.integrations.packages.background import PackageService
+
+unpacked_bytes_max: Final = 2 * 1024**3
+"""What the wheels that are added together unpack to."""
+unpacked_files_max: Final = 200_000
+"""Of the same."""
+
+
+async def install_package(call: Call, service: PackageService, body: PackageBody) -> tuple[str, bool]:
+    """(its pin, is it new?). Raises RequestInvalid, TooLarge, Conflict, StorageFull, Unavailable."""
+    read = await _read_uploads(service, body.wheels)
+    own = find_package_wheel(read, body.name)
+    await service.node.catalog.refresh()
+    existing = service.node.catalog.rows.get(f"{own.name}=={own.version}")
+    wheels = await asyncio.to_thread(
+        wheels_for_machines,
+        own,
+        existing.wheels if existing else (),
+        [each.wheel for each in read if each.wheel.name != own.name or each.wheel.version == own.version],
+        await service.machines(),
+        needed={service.node.node_id} if body.partial else None,
+    )
+    here = await asyncio.to_thread(_for_this_node, own, wheels)
+    try:
+        with service.folders.reserved(service.folders.path_of(here)):
+            described = existing.described if existing else await _load_and_describe(service, here)
+            _check_names(described, () if existing else call.node.step_types())
+            row = StoredPackage(
+                described, wheels, hashlib.sha256(encode(wheels)).hexdigest(), 0.0, call.caller.subject
+            )
+            _check_size(row)
+            await call.call_leader(AddPackageMutation(row, existing.revision if existing else ""))
+            await service.node.catalog.refresh()
+    except (RequestInvalid, Conflict, TooLarge):
+        with contextlib.suppress(ThaiyyalError):
+            await service.environments.sync()  # removes what was tried
+        raise
+    return described.pin, existing is None
+
+
+def wheels_for_machines(
+    own: Wheel,
+    stored: Sequence[Wheel],
+    uploaded: Sequence[Wheel],
+    machines: ClusterMachines,
+    *,
+    needed: set[str] | None,
+) -> tuple[Wheel, ...]:
+    """Those that were kept, and of the others what some machine takes. `needed`: the nodes that must have a build;
+    None: all. Raises RequestInvalid, Conflict."""
+    pin, wheels = f"{own.name}=={own.version}", {each.file: each for each in stored}
+    for each in uploaded:
+        if wheels.get(each.file, each).sha256 != each.sha256:
+            raise Conflict(
+                f"{pin} is there with another {each.file} (sha256 {wheels[each.file].sha256[:16]}…, this one has "
+                f"{each.sha256[:16]}…), and a version never changes: give it a new version, or remove it first"
+            )
+    offered = list((wheels | {each.file: each for each in uploaded}).values())
+    for machine, nodes in machines.kinds:
+        try:
+            chosen = select_wheels(own.name, stored, machine)
+        except NoCompatibleBuild:
+            try:
+                chosen = select_wheels(own.name, offered, machine)
+            except NoCompatibleBuild as error:
+                if needed is not None and needed.isdisjoint(nodes):
+                    continue
+                advice = (
+                    ""
+                    if len(machines.kinds) == 1
+                    else ", or with --partial (`partial`) by a node that it fits"
+                )
+                raise invalid_package(
+                    f"{pin} cannot run on {', '.join(nodes[:5])}: {error.message}. Nothing is built on a node: add "
+                    f"it together with such a wheel{advice}"
+                ) from None
+        for each in chosen:
+            before = wheels[each.file].machines if each.file in wheels else ()
+            wheels[each.file] = replace(each, machines=tuple(sorted({*before, machine.name})))
+    return tuple(wheel for _, wheel in sorted(wheels.items()))
+
+
+def _for_this_node(own: Wheel, wheels: Sequence[Wheel]) -> list[Wheel]:
+    try:
+        return select_wheels(own.name, wheels, own_machine())
+    except NoCompatibleBuild as error:
+        raise invalid_package(f"this node cannot try the package: {error.message}; ask another one") from None
+
+
+async def _read_uploads(service: PackageService, uploaded: Sequence[WheelSent]) -> list[InspectedWheel]:
+    read: list[InspectedWheel] = []
+    for each in {each.file: each for each in uploaded}.values():
+        try:
+            async with service.folders.scratch() as scratch:
+                sha256 = await service.folders.fetch(each.payload, scratch / each.file)
+                if sha256 != each.sha256:
+                    text = f"{each.file} has the sha256 {sha256}, not {each.sha256}"
+                    raise invalid_package(
+                        f"{text}: it is another file than was meant; fetch it again from where you trust"
+                    )
+                one = await asyncio.to_thread(
+                    read_wheel, scratch / each.file, sha256=sha256, payload=each.payload
+                )
+        except NotFound:
+            text = f"{each.file} is not stored (any more); upload it again"
+            raise RequestInvalid(text, code="payload_unknown") from None
+        except OSError as error:
+            raise StorageFull(
+                f"{each.file} cannot be written to the data directory: {error.strerror}"
+            ) from error
+        read.append(one._replace(wheel=replace(one.wheel, machines=tuple(each.machines))))
+        _check_limit(
+            "the wheels have",
+            sum(one.wheel.size for one in read),
+            "bytes",
+            package_bytes_max=package_bytes_max,
+        )
+        _check_limit(
+            "the wheels unpack to",
+            sum(one.size for one in read),
+            "bytes",
+            unpacked_bytes_max=unpacked_bytes_max,
+        )
+        _check_limit(
+            "the wheels unpack to",
+            sum(one.files for one in read),
+            "files",
+            unpacked_files_max=unpacked_files_max,
+        )
+    return read
+
+
+async def _load_and_describe(service: PackageService, wheels: Sequence[Wheel]) -> PackageDescription:
+    name, version = wheels[0].name, wheels[0].version
+    try:
+        described = await service.node.hosts.describe(
+            await service.folders.ensure_unpacked(wheels), name, version
+        )
+    except (HostFailed, PackageNotUnpacked) as error:
+        text = f"{name}=={version} was tried on {service.node.node_id}, and not added; correct this first"
+        raise invalid_package(f"{text}: {error.message}") from error
+    return replace(described, name=name, version=version)
+
+
+def _check_names(package: PackageDescription, step_types: Sequence[Mapping[str, Any]]) -> None:
+    """`step_types`: those of this node."""
+    if not (package.steps or package.connections or package.triggers):
+        text = f"{package.pin} has no step, connection or trigger"
+        raise invalid_package(
+            f"{text}: its entry point {ENTRY_POINT_GROUP} has to name the module that defines them"
+        )
+    loaded = {each["name"] for each in step_types}
+    for name in package.steps:
+        if name == "task" or not (is_python(name, 1) and is_python(name, 2)):
+            raise invalid_package(f"the step type {name} is built in: call it otherwise, such as mine.{name}")
+        if name in loaded:
+            raise invalid_package(
+                f"the step type {name} comes by --load already: call it otherwise, or stop loading that"
+            )
+    if "http" in package.connections:
+        raise invalid_package("the type of connection http is built in: call it otherwise")
+
+
+def _check_size(row: StoredPackage) -> None:
+    _check_limit("the package has", len(row.wheels), "wheels", wheels_max=wheels_max)
+    _check_limit(
+        "the wheels have", sum(each.size for each in row.wheels), "bytes", package_bytes_max=package_bytes_max
+    )
+    _check_limit(
+        "the package describes itself with",
+        len(encode(row)),
+        "bytes",
+        described_bytes_max=described_bytes_max,
+    )
+
+
+def _check_limit(what: str, count: int, unit: str, **limit: int) -> None:
+    [(name, maximum)] = limit.items()
+    if count > maximum:
+        raise TooLarge(f"{what} {count} {unit}, and {maximum} are allowed (limit: {name}): split the package")

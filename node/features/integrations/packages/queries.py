@@ -1,0 +1,136 @@
+"""What is asked about packages: `/v1/packages`. A package is code that every node runs: no worker's word adds one."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Final, Literal
+
+from msgspec import Struct
+
+from node.authorization.permissions import Permission, permits
+from node.caller import current_caller
+from node.cluster.package_cache import package_not_found
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.leader.scheduling.worker_selection import NOT_REPORTED, UNPACKING
+from node.coordinator.leader.versions.callers import callers_by_number
+from node.coordinator.state.resources.packages import StoredPackage
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, NotFound
+from node.features.integrations.packages import state
+from node.features.integrations.packages.state import (
+    PackageDependent,
+    dependents_of,
+    describe_dependents,
+    tenant_suffix,
+    versions_with,
+)
+from node.sites import site_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_DEPENDENTS_MAX: Final = 100
+
+
+class PackageNodeStatus(Struct, frozen=True):
+    """How one member stands with one package."""
+
+    node: str
+    state: Literal["ready", "unpacking", "lacking", "down"]
+    reason: str = ""
+
+
+class PackageDependents(Struct, frozen=True, array_like=True):
+    """The first ones, and how many there are."""
+
+    first: list[tuple[str, str, str]]
+    total: int
+
+
+class GetPackageStatus(Query[dict[str, list[PackageNodeStatus]]], frozen=True, tag=3):
+    """By pin."""
+
+    method = "engine.packages"
+    asked_by = "any node"
+    pins: list[str]
+
+    async def execute(self, leader: Coordinator) -> dict[str, list[PackageNodeStatus]]:
+        members = sorted(
+            id for id, each in leader.state.membership.members.items() if not site_of(each.labels).is_witness
+        )
+        return {pin: [_node_status(leader, id, pin) for id in members] for pin in self.pins}
+
+
+class GetPackageDependents(Query[PackageDependents], frozen=True, tag=4):
+    """All of it for whoever may remove packages; for others the workflows that they see. Raises NotFound."""
+
+    method = "engine.packages"
+    asked_by = "any node"
+    pin: str
+
+    async def execute(self, leader: Coordinator) -> PackageDependents:
+        if self.pin not in leader.state.packages:
+            raise package_not_found(self.pin)
+        caller, sees = current_caller(), leader.authorizer.visibility_filter()
+
+        def is_visible(need: PackageDependent) -> bool:
+            if caller is None or permits(caller, Permission.CLUSTER_ADMIN):
+                return True
+            is_own = (need.tenant, need.kind) == (caller.tenant, "workflow")
+            return is_own and (sees is None or sees(need.name.rpartition("@")[0]))
+
+        dependents = filter(is_visible, dependents_of(leader.state, self.pin))
+        first = [(each.tenant, each.kind, each.name) for each in islice(dependents, _DEPENDENTS_MAX)]
+        return PackageDependents(first, len(first) + sum(1 for _ in dependents))
+
+
+class AddPackageMutation(Mutation[None], frozen=True, tag=330):
+    """It has been checked and tried. Raises Conflict."""
+
+    row: StoredPackage
+    replaces: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(state.AddPackage(self.row, self.replaces), size=len(encode(self.row)))
+
+
+class RemovePackageMutation(Mutation[None], frozen=True, tag=331):
+    """Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    pin: str
+    drops_versions: bool = False
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if self.drops_versions:
+            await _drop_versions(leader, self.pin)
+        try:
+            await leader.propose(state.RemovePackage(self.pin))
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+async def _drop_versions(leader: Coordinator, pin: str) -> None:
+    """Only if nothing else keeps the package. Raises Conflict."""
+    to_drop = versions_with(leader.state, pin)
+    callers = await callers_by_number(leader, to_drop)
+    if pin in leader.state.packages and (why := describe_dependents(leader.state, pin, drops_versions=True)):
+        raise Conflict(why)
+    for tenant, each in callers:
+        raise Conflict(
+            f"{pin} is needed by workflow {each.call.workflow_id}@{each.call.pin}{tenant_suffix(tenant)}, which "
+            f"{each.who} starts by its number: delete or end that first"
+        )
+    for key in to_drop:
+        await leader.propose(state.DropVersionsWith(pin, key))
+
+
+def _node_status(leader: Coordinator, id: str, pin: str) -> PackageNodeStatus:
+    worker = leader.leader.scheduler.workers.get(id)
+    if worker is None and not leader.state.membership.members[id].up:
+        return PackageNodeStatus(id, "down")
+    reason = NOT_REPORTED if worker is None else worker.why_lacks_package(pin)
+    return PackageNodeStatus(
+        id, "unpacking" if reason in (NOT_REPORTED, UNPACKING) else "lacking" if reason else "ready", reason
+    )

@@ -1,0 +1,214 @@
+"""Packages come and go. Their table is below the features: node/coordinator/state/packages.py."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from node.caller import DEFAULT_TENANT
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.connections import types_in
+from node.coordinator.state.resources.packages import KINDS, PACKAGES_LEVEL, PackageCatalog, StoredPackage
+from node.coordinator.state.resources.workflows import StoredWorkflow
+from node.coordinator.state.state import State
+from node.tenants import name_of
+
+packages_max: Final = 200
+"""Each version counts."""
+package_bytes_max: Final = 512 * 1024 * 1024
+"""Of the wheels of one version, for all kinds of machines together."""
+wheel_bytes_max: Final = 64 * 1024 * 1024
+"""A wheel is one payload."""
+wheels_max: Final = 500
+"""Of one version."""
+described_bytes_max: Final = 768 * 1024
+"""What one version says of its steps and wheels: it is in the memory of every node."""
+_NAMED_MAX: Final = 5
+_KIND_LABELS: Final = {"steps": "step type", "connections": "type of connection", "triggers": "trigger"}
+_REMEDIES: Final = {
+    "labelled": "register the workflow with another version of the package and move its labels there, or "
+    "`thaiyyal-node workflows delete` it",
+    "newest": "the newest version of a workflow always stays, so register a changed one without this package "
+    "(--hold will do)",
+    "schedule": "put the schedule again with another version of the package, or delete it",
+    "connection": "`thaiyyal-node connections remove` the connection",
+    "execution": "let executions end, or migrate or cancel them",
+    "old": "with --drop-versions (`drop_versions`) the old versions of workflows go with it, for good",
+}
+
+
+class PackageDependent(NamedTuple):
+    """Something that cannot do without a package. `kind`: workflow, execution, schedule, connection."""
+
+    tenant: str
+    kind: str
+    name: str
+    version_status: str = ""  # of the version of a workflow: labelled, newest, old
+
+
+class AddPackage(Command, frozen=True, tag=330):
+    """Keep a version, or give it more wheels. `replaces`: the revision that it has so far; "": it is new."""
+
+    feature_level = PACKAGES_LEVEL
+    row: StoredPackage
+    replaces: str
+
+    def apply(self, context: ApplyContext) -> None:
+        state, pin = context.state, self.row.described.pin
+        existing = state.packages.get(pin)
+        if (existing.revision if existing else "") not in (self.replaces, self.row.revision):
+            raise Refusal("conflict", f"{pin} was added or removed meanwhile: add it again")
+        if existing is None and len(state.packages) >= packages_max:
+            text = f"the cluster has {packages_max} packages (limit: packages_max): remove a version that nothing needs"
+            raise Refusal("conflict", text)
+        self._check_names(state)
+        for wheel in self.row.wheels:
+            payload = state.payloads.rows.get(bytes.fromhex(wheel.payload))
+            if payload is None or not payload.stored or payload.tenant != CLUSTER:
+                raise Refusal("payload_unknown", f"{wheel.file} is not stored (any more); upload it again")
+        state.payloads.load_references(self.row.payloads)
+        if existing is None:
+            state.packages[pin] = replace(self.row, added_at=context.now)
+        else:
+            state.payloads.release(existing.payloads, context.now)
+            state.packages[pin] = replace(existing, wheels=self.row.wheels, revision=self.row.revision)
+
+    def _check_names(self, state: State) -> None:
+        new = self.row.described
+        for pin in sorted(state.packages):
+            other = state.packages[pin].described
+            for kind in KINDS if other.name != new.name else ():
+                if both := getattr(new, kind).keys() & getattr(other, kind).keys():
+                    text = f"the {_KIND_LABELS[kind]} {min(both)} belongs to {pin}"
+                    raise Refusal("conflict", f"{text}: rename it in {new.name}, or remove that package")
+
+    def audit_description(self) -> AuditDescription:
+        package = self.row.described
+        own = next((each.sha256 for each in self.row.wheels if each.name == package.name), "")
+        return AuditDescription("addPackage", package.pin, f"sha256:{own}", of_cluster=True)
+
+
+class RemovePackage(Command, frozen=True, tag=331):
+    """Forget a version that nothing needs, and the plans that were compiled with it."""
+
+    feature_level = PACKAGES_LEVEL
+    pin: str
+
+    def apply(self, context: ApplyContext) -> None:
+        state = context.state
+        if self.pin not in state.packages:
+            raise Refusal("not_found", f"the cluster has no package {self.pin}")
+        if why := describe_dependents(state, self.pin):
+            raise Refusal("conflict", why)
+        for plan in _plans_with(state, self.pin):
+            if not state.definitions[plan].references:
+                del state.definitions[plan]
+        state.payloads.release(state.packages[self.pin].payloads, context.now)
+        del state.packages[self.pin]
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("removePackage", self.pin, of_cluster=True)
+
+
+class DropVersionsWith(Command, frozen=True, tag=332):
+    """Forget the old versions of one workflow that have a package which is about to be removed."""
+
+    feature_level = PACKAGES_LEVEL
+    pin: str
+    key: str
+
+    def apply(self, context: ApplyContext) -> None:
+        state = context.state
+        if (workflow := state.workflows.get(self.key)) is None:
+            return
+        protected, dropped = _protected_versions(workflow), set()
+        for each in workflow.versions:
+            definition = state.definitions[each.plan]
+            if self.pin in definition.plan.packages and each.version not in protected:
+                definition.references -= 1
+                dropped.add(each.version)
+        workflow.remove_versions(dropped)
+        state.workflows[self.key] = workflow
+
+    def audit_description(self) -> AuditDescription:
+        tenant, name = name_of(self.key)
+        return AuditDescription(
+            "removePackage", self.pin, f"old versions of {name}{tenant_suffix(tenant)}", of_cluster=True
+        )
+
+
+def describe_dependents(state: State, pin: str, *, drops_versions: bool = False) -> str:
+    """What needs it, and the ways out; "": nothing does."""
+    dependents = (
+        each for each in dependents_of(state, pin) if not (drops_versions and each.version_status == "old")
+    )
+    first = list(islice(dependents, _NAMED_MAX))
+    if not first:
+        return ""
+    kinds = Counter(each.version_status or each.kind for each in chain(first, dependents))
+    named = ", ".join(f"{each.kind} {each.name}{tenant_suffix(each.tenant)}" for each in first)
+    more = kinds.total() - len(first)
+    remedies = "; ".join(text for kind, text in _REMEDIES.items() if kind in kinds)
+    return f"{pin} is needed by {named}{f' and {more} more' if more else ''}: {remedies}"
+
+
+def tenant_suffix(tenant: str) -> str:
+    """For behind the name of something."""
+    return f" of tenant {tenant}" if tenant != DEFAULT_TENANT else ""
+
+
+def versions_with(state: State, pin: str) -> dict[str, list[int]]:
+    """By the keys of workflows, in their order: the numbers of those that have it, the newest first."""
+    plans = set(_plans_with(state, pin))
+    return {
+        key: numbers
+        for key in (sorted(state.workflows) if plans else ())
+        if (
+            numbers := [
+                each.version for each in reversed(state.workflows[key].versions) if each.plan in plans
+            ]
+        )
+    }
+
+
+def dependents_of(state: State, pin: str) -> Iterator[PackageDependent]:
+    """In an order that replicas share; executions come last."""
+    plans = {plan for plan in _plans_with(state, pin) if state.definitions[plan].references}
+    for key, numbers in versions_with(state, pin).items():
+        (tenant, name), protected = name_of(key), _protected_versions(state.workflows[key])
+        for number in numbers:
+            yield PackageDependent(tenant, "workflow", f"{name}@{number}", protected.get(number, "old"))
+    package = state.packages[pin].described
+    others = PackageCatalog(row.described for key, row in state.packages.items() if key != pin)
+    yield from sorted(
+        PackageDependent(*each)
+        for rows in state.more.values()
+        for each in rows.dependents_of(package, others)
+    )
+    if only_here := package.connections.keys() - others.newest("connections").keys():
+        for tenant in sorted(state.vault.tenants()):
+            types = types_in(state.vault.of_tenant(tenant))
+            yield from (
+                PackageDependent(tenant, "connection", name)
+                for name in sorted(types)
+                if types[name] in only_here
+            )
+    for execution in state.executions.values() if plans else ():
+        if execution.plan in plans:
+            yield PackageDependent(execution.tenant, "execution", execution.id)
+
+
+def _protected_versions(workflow: StoredWorkflow) -> dict[int, str]:
+    """Numbers go on from the newest."""
+    return {workflow.versions[-1].version: "newest"} | dict.fromkeys(workflow.labelled_versions(), "labelled")
+
+
+def _plans_with(state: State, pin: str) -> list[bytes]:
+    return [plan for plan, definition in state.definitions.items() if pin in definition.plan.packages]

@@ -1,0 +1,138 @@
+"""What a wheel says of itself, and whether it can be unpacked without harm. Nothing of it runs. Blocks."""
+
+from __future__ import annotations
+
+import configparser
+import zipfile
+import zlib
+from collections.abc import Sequence
+from email.parser import HeaderParser
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from packaging.specifiers import SpecifierSet
+from packaging.utils import canonicalize_name, parse_wheel_filename
+from packaging.version import Version
+
+from node.coordinator.state.resources.packages import Wheel
+from node.errors import RequestInvalid
+from node.features.integrations.packages.wheel_selection import PROVIDED_BY_HOST, parse_requirement
+
+ENTRY_POINT_GROUP: Final = "thaiyyal.steps"
+_TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
+_LICENCE_CHARS_MAX: Final = 100  # of its name; some have all its text there
+
+
+class InspectedWheel(NamedTuple):
+    """`files` and `size`: when it is unpacked; zipfile gives no more of a file than the archive says."""
+
+    wheel: Wheel
+    has_steps: bool
+    files: int
+    size: int
+
+
+def read_wheel(path: Path, *, sha256: str, payload: str) -> InspectedWheel:
+    """Raises RequestInvalid."""
+    try:
+        with zipfile.ZipFile(path) as archive:
+            return _read(path, archive, sha256, payload)
+    except (
+        ValueError,
+        EOFError,
+        OSError,
+        RuntimeError,
+        zipfile.BadZipFile,
+        zlib.error,
+        configparser.Error,
+    ) as error:
+        reason = " ".join(str(error).split())[:300]
+        raise invalid_package(f"{path.name} is no usable wheel: {reason}; build or fetch it again") from None
+
+
+def find_package_wheel(read: Sequence[InspectedWheel], name: str | None) -> Wheel:
+    """A wheel of the one that has steps, and is no library of another such. Raises RequestInvalid."""
+    found = [each.wheel for each in read if each.has_steps and each.wheel.name != PROVIDED_BY_HOST]
+    if name is None:
+        needed = {
+            (canonicalize_name(parse_requirement(line).name), each.name)
+            for each in found
+            for line in each.requires
+        }
+        libraries = {library for library, by in needed if library != by}
+        found = [each for each in found if each.name not in libraries] or found
+    else:
+        found = [each for each in found if each.name == canonicalize_name(name)]
+    pins = sorted({f"{each.name}=={each.version}" for each in found})
+    if not pins:
+        raise invalid_package(
+            f"no wheel{f' of {name}' if name else ''} has the entry point "
+            f"{ENTRY_POINT_GROUP}, so this is no step package; "
+            "`thaiyyal-node packages new` writes one that has it"
+        )
+    if len(pins) > 1:
+        raise invalid_package(
+            f"these are several packages ({', '.join(pins[:10])}): name one (`packages add NAME --find-links DIR`)"
+        )
+    return found[0]
+
+
+def invalid_package(text: str) -> RequestInvalid:
+    """A refusal of what is to be added."""
+    return RequestInvalid(text, code="package_invalid")
+
+
+def _read(path: Path, archive: zipfile.ZipFile, sha256: str, payload: str) -> InspectedWheel:
+    name, version, _, _ = parse_wheel_filename(path.name)
+    if " " in path.name:
+        raise ValueError("its name tells which machines it fits, and was changed, as by a second download")
+    entries = archive.infolist()
+    for each in entries:
+        if {"", ".."} & set(each.filename.removesuffix("/").split("/")):
+            raise ValueError(f"its file {each.filename[:200]!r} leads out of its folder")
+        if each.compress_type not in (
+            zipfile.ZIP_STORED,
+            zipfile.ZIP_DEFLATED,
+        ):  # others are read without a bound
+            raise ValueError("it is compressed by another method than deflate")
+    folders = {top for each in entries if (top := each.filename.partition("/")[0]).endswith(".dist-info")}
+    if len(folders) != 1:
+        raise ValueError(f"it has {len(folders)} folders .dist-info, and needs one")
+    [folder] = folders
+    metadata = HeaderParser().parsestr(_read_text(archive, f"{folder}/METADATA"))
+    if (
+        canonicalize_name(metadata.get("Name", ""), validate=True) != name
+        or Version(metadata.get("Version", "")) != version
+    ):
+        raise ValueError(f"its METADATA is that of {metadata['Name']} {metadata['Version']}")
+    requires = tuple(str(parse_requirement(each)) for each in metadata.get_all("Requires-Dist", ()))
+    python = str(SpecifierSet(metadata.get("Requires-Python", "")))
+    licences = [
+        metadata.get("License-Expression", ""),
+        *(
+            each.rpartition(" :: ")[2]
+            for each in metadata.get_all("Classifier", ())
+            if each.startswith("License ::")
+        ),
+        metadata.get("License", ""),
+    ]
+    licence = next((each for each in licences if 0 < len(each) <= _LICENCE_CHARS_MAX), "")
+    points = configparser.ConfigParser(delimiters="=", interpolation=None, strict=False)
+    points.read_string(_read_text(archive, f"{folder}/entry_points.txt"))
+    wheel = Wheel(
+        path.name, sha256, path.stat().st_size, payload, name, str(version), requires, python, licence
+    )
+    return InspectedWheel(
+        wheel, points.has_section(ENTRY_POINT_GROUP), len(entries), sum(each.file_size for each in entries)
+    )
+
+
+def _read_text(archive: zipfile.ZipFile, name: str) -> str:
+    """Empty without such a file."""
+    if name not in archive.NameToInfo:
+        return ""
+    with archive.open(name) as file:
+        content = file.read(_TEXT_BYTES_MAX + 1)
+    if len(content) > _TEXT_BYTES_MAX:
+        raise ValueError(f"{name} has more than {_TEXT_BYTES_MAX} bytes")
+    return content.decode(errors="replace")

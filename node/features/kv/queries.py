@@ -1,0 +1,168 @@
+"""What is asked about small values under names: `/v1/kv`. Linearizable: each takes effect once, between its beginning
+and its end."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.cluster.rpc.queries import Mutation, OnceDigest, Query
+from node.coordinator.leader.security.classification import check_classification
+from node.coordinator.leader.security.key_release import release_keys
+from node.errors import NotFound
+from node.features.kv import state
+from node.features.kv.state import VALUES, KvEntry
+from node.language.messages import NewDataKey, WorkflowClassification
+from node.values.class_keys import ClassKeys
+from node.values.classified_format import DataClasses, key_scope_of, mask
+from node.values.fields import Plain, Value
+from node.values.references import text_element
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_LIST_MAX: Final = 1000
+
+
+class KvView(Struct, frozen=True, array_like=True):
+    """One value. `revision` is never that of another value, whatever the name."""
+
+    key: str
+    value: Value
+    revision: int
+    changed_at: float
+    classes: DataClasses = ()
+
+
+class KvPage(Struct, frozen=True, array_like=True):
+    """In the order of keys; `cursor` continues after the last one, None at the end."""
+
+    items: list[KvView]
+    cursor: str | None
+
+
+class GetKv(Query[KvView], frozen=True, tag=1):
+    """One value. Raises NotFound."""
+
+    method = "engine.kv"
+    asked_by = "any node"
+    is_near = True
+    tenant: str
+    key: str
+
+    async def execute(self, leader: Coordinator) -> KvView:
+        entry = VALUES.of(leader.state).get((self.tenant, self.key))
+        if entry is None:
+            raise NotFound(f"there is no value under {self.key[:200]!r}")
+        return (await _decrypted_views(leader, self.tenant, [(self.key, entry)]))[0]
+
+
+class ListKv(Query[KvPage], frozen=True, tag=2):
+    """Those whose key begins with `prefix`."""
+
+    method = "engine.kv"
+    asked_by = "any node"
+    is_near = True
+    tenant: str
+    prefix: str
+    limit: int
+    cursor: str | None
+
+    async def execute(self, leader: Coordinator) -> KvPage:
+        limit = min(self.limit, _LIST_MAX)
+        found = VALUES.of(leader.state).page(
+            self.tenant, prefix=self.prefix, after=self.cursor, limit=limit + 1
+        )
+        cursor = found[limit - 1][0] if len(found) > limit else None
+        return KvPage(await _decrypted_views(leader, self.tenant, found[:limit]), cursor)
+
+
+class PutKvMutation(Mutation[KvView], frozen=True, tag=90):
+    """Keep a value. `if_revision`: only instead of that one, 0: only where there is none. Raises Conflict, TooLarge,
+    Overloaded."""
+
+    asked_by = "any node"
+    tenant: str
+    key: str
+    value: Value
+    if_revision: int | None = None
+    operation: OnceDigest = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> KvView:
+        command = state.PutKv(self.tenant, self.key, self.value, self.if_revision, self.operation)
+        return _view(self.key, await leader.propose(command, size=len(self.value) + len(self.key)))
+
+
+class PutClassifiedKvMutation(PutKvMutation, frozen=True, tag=220):
+    """See `state.KvMarks`. `row`: an encoded NewKey, or nil. The answer has the mask: who writes knows the value."""
+
+    feature_level = state.CLASSIFICATION_LEVEL
+    row: Plain = b"\xc0"
+    says_subjects: bool = False
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> KvView:
+        row = msgspec.msgpack.decode(self.row, type=NewDataKey | None)
+        if row is not None:
+            await check_classification(leader, self.tenant, WorkflowClassification(inputs={"*": row.classes}))
+        command = state.PutKv(
+            self.tenant,
+            self.key,
+            self.value,
+            self.if_revision,
+            self.operation,
+            state.KvClassification(row, self.says_subjects),
+        )
+        view = _view(
+            self.key, await leader.propose(command, size=len(self.value) + len(self.key) + len(self.row))
+        )
+        return (
+            view if row is None else replace(view, value=text_element(mask(row.classes)), classes=row.classes)
+        )
+
+
+class DeleteKvMutation(Mutation[None], frozen=True, tag=91):
+    """Forget a value. Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    tenant: str
+    key: str
+    if_revision: int | None = None
+    operation: OnceDigest = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(state.DeleteKv(self.tenant, self.key, self.if_revision, self.operation))
+
+
+async def _decrypted_views(
+    leader: Coordinator, tenant: str, found: Sequence[tuple[str, KvEntry]]
+) -> list[KvView]:
+    """Marked values are opened or masked here, with the keys of this very moment: by the time that another node asked
+    for them, they might have gone with the value."""
+    views = [_view(key, entry) for key, entry in found]
+    key_scopes = {
+        index: key_scope
+        for index, view in enumerate(views)
+        if (key_scope := key_scope_of(view.value)) is not None
+    }
+    if not key_scopes or leader.signals.encryption is None:
+        return views
+    released = await release_keys(leader, tenant, list(key_scopes.values()), ())
+    keys = ClassKeys(
+        await leader.signals.encryption.class_key(tenant) if released.parts else b"", parts=released.parts
+    )
+    for (index, key_scope), reason in zip(key_scopes.items(), released.whys, strict=True):
+        value = (
+            keys.decrypt(views[index].value)
+            if reason is None
+            else text_element(mask(key_scope.classes, reason))
+        )
+        views[index] = replace(views[index], value=value, classes=key_scope.classes)
+    return views
+
+
+def _view(key: str, entry: KvEntry) -> KvView:
+    return KvView(key, entry.value, entry.revision, entry.changed_at)

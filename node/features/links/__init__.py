@@ -1,1 +1,0 @@
-"""Addresses by which others send a signal without a login."""

@@ -1,1 +1,0 @@
-"""Logins of people by their company's OpenID Connect issuer, in commands and in the console."""

@@ -1,1 +1,0 @@
-"""Any moment of an execution: its state then, what an expression gives there, and where a value came from."""

@@ -1,0 +1,288 @@
+"""/v1/workflows/{id}/suggestions and …/what-if.
+
+Evidence tells of executions, and a patch of the definition: every route takes the right to read both.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+
+from node.api.openapi.schema import UPDATE_PROBLEMS, VALIDATED_UPDATE_PROBLEMS
+from node.api.requests.bodies import ReasonText, WorkflowObject
+from node.api.requests.canary_options import (
+    ByKey,
+    CanaryInterval,
+    CanarySampleMin,
+    CanaryShares,
+    parse_canary_options,
+)
+from node.api.requests.idempotency import call_fingerprint
+from node.api.requests.workflow_names import workflow_id_of
+from node.api.responses.problems import invalid_value
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission
+from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
+from node.errors import Conflict, NotFound, Problem, RequestInvalid
+from node.features.optimizer import queries as q
+from node.features.optimizer import render
+from node.features.optimizer.experiments.planning import DEFAULT_TERMS
+from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, tried_at_once_max
+from node.features.optimizer.schemas import SCHEMAS
+from node.features.optimizer.simulation import request_handler
+from node.features.optimizer.simulation.messages import (
+    WhatIfScenario,
+    paper_rate_max,
+    paper_slots_max,
+    paper_workers_max,
+)
+from node.features.optimizer.views import AutoModeView, SuggestionsView
+
+__all__ = ["SCHEMAS"]  # which is looked for here
+
+TAG: Final = "optimizing"
+TAG_ABOUT: Final = "How a workflow could run faster, safer or cheaper: suggestions, trying them, what-if"
+
+_SUGGESTIONS_RESPONSES: Final = {200: "Suggestions"}
+_PLAN_RESPONSES: Final = {200: "SuggestionsPlan"}
+_READ_PROBLEMS: Final = (400, 404, 409, 503)
+SuggestionNumber = Annotated[int, Meta(ge=1, le=2**31 - 1)]
+
+
+class PlanSuggestionsBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`numbers`: of open suggestions. `steps`, `every_s`, `min` and `by_key` are those of a release."""
+
+    numbers: Annotated[tuple[SuggestionNumber, ...], Meta(min_length=1, max_length=tried_at_once_max)]
+    steps: CanaryShares = tuple(share / 100 for share in DEFAULT_TERMS.shares)
+    every_s: CanaryInterval = DEFAULT_TERMS.every_s
+    min: CanarySampleMin = DEFAULT_TERMS.judged_min
+    by_key: ByKey | None = None
+
+
+class TrySuggestionsBody(PlanSuggestionsBody, frozen=True):
+    """`numbers`: of open suggestions. The rest is as for a release."""
+
+    reason: ReasonText = ""
+
+
+class DeclineSuggestionBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Others see the `reason` among the outcomes."""
+
+    reason: ReasonText = ""
+
+
+class SuggestionsAutoBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/workflows/{id}/suggestions/auto`."""
+
+    on: bool
+
+
+class WhatIfBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """What is absent stays as it was. `slots`: of each worker. `rate`: times the recorded starts. One of `workflow` (a
+    payload) and `suggestion` (a number) stands in for the live version. `last_s`: what ended within so long."""
+
+    workers: Annotated[int, Meta(ge=1, le=paper_workers_max)] | None = None
+    slots: Annotated[int, Meta(ge=1, le=paper_slots_max)] | None = None
+    rate: Annotated[float, Meta(ge=1 / paper_rate_max, le=paper_rate_max)] = 1.0
+    workflow: WorkflowObject = msgspec.field(default_factory=Raw)
+    suggestion: SuggestionNumber | None = None
+    last_s: Annotated[float, Meta(ge=1, le=EXPERIMENT_TIMEOUT_S)] = 7 * 86_400.0
+
+
+@Route(
+    "GET /v1/workflows/{id}/suggestions",
+    "getSuggestions",
+    Permission.READ,
+    _SUGGESTIONS_RESPONSES,
+    problems=_READ_PROBLEMS,
+    resource="Workflow id",
+)
+async def get_suggestions(call: Call) -> AnyReply:
+    """What the last look has found for the live version, what is being tried, and what came of earlier ones."""
+    try:
+        id = await _authorized_workflow_id(call)
+    except Conflict as error:  # a page that shows them beside other things has to go on
+        auto, id = AutoModeView(False, refused=error.message), workflow_id_of(call)
+        return await _suggestions_reply(
+            SuggestionsView(id, 0, b"", 0.0, False, 0, (), error.message, auto, [], None, [], [])
+        )
+    return await _suggestions_reply(await call.call_leader(q.GetSuggestions(id)))
+
+
+@Route(
+    "POST /v1/workflows/{id}/suggestions/look",
+    "lookForSuggestions",
+    Permission.READ,
+    _SUGGESTIONS_RESPONSES,
+    problems=(400, 404, 409, 413, 429, 503, 507),
+    resource="Workflow id",
+)
+async def analyze_workflow(call: Call) -> AnyReply:
+    """The same after the rules have looked at once, which they otherwise do each hour."""
+    return await _suggestions_reply(
+        await q.analyze_and_wait(call.node.call_leader, await _authorized_workflow_id(call))
+    )
+
+
+@Route(
+    "POST /v1/workflows/{id}/suggestions/plan",
+    "planSuggestions",
+    Permission.WRITE,
+    _PLAN_RESPONSES,
+    body=PlanSuggestionsBody,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    is_dry_run=True,
+)
+async def plan(call: Call) -> AnyReply:
+    """In which releases suggestions would be tried, and how long that takes; nothing is changed."""
+    id, fields = await _authorized_workflow_id(call), await call.read(PlanSuggestionsBody)
+    view = await call.call_leader(q.PlanExperiment(_experiment_request(id, fields, "")))
+    return Reply(as_json(render.plan_object(view, is_started=False)))
+
+
+@Route(
+    "POST /v1/workflows/{id}/suggestions/try",
+    "trySuggestions",
+    Permission.WRITE,
+    _PLAN_RESPONSES,
+    body=TrySuggestionsBody,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def try_suggestions(call: Call) -> AnyReply:
+    """Release a version with these suggestions in steps; it is turned back unless they keep their promises."""
+    id, fields = await _authorized_workflow_id(call), await call.read(TrySuggestionsBody)
+    view = await call.call_leader(
+        q.TrySuggestions(_experiment_request(id, fields, fields.reason), call_fingerprint(call, fields))
+    )
+    return Reply(as_json(render.plan_object(view, is_started=True)))
+
+
+@Route(
+    "PUT /v1/workflows/{id}/suggestions/auto",
+    "setSuggestionsAuto",
+    Permission.WRITE,
+    _SUGGESTIONS_RESPONSES,
+    body=SuggestionsAutoBody,
+    problems=UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def set_auto(call: Call) -> AnyReply:
+    """Have what cannot change a result tried by itself, with the caller's rights; or no more."""
+    id, fields = await _authorized_workflow_id(call), await call.read(SuggestionsAutoBody)
+    return await _suggestions_reply(
+        await call.call_leader(q.SwitchAutoMode(id, fields.on, call_fingerprint(call, fields)))
+    )
+
+
+@Route(
+    "GET /v1/workflows/{id}/suggestions/{number}",
+    "getSuggestion",
+    Permission.READ,
+    {200: "SuggestionInFull"},
+    problems=_READ_PROBLEMS,
+    resource="Workflow id",
+)
+async def get_suggestion(call: Call) -> AnyReply:
+    """An open suggestion, with the definition before and after it."""
+    id = await _authorized_workflow_id(call)
+    view = await call.call_leader(q.GetSuggestion(id, _suggestion_number(call)))
+    return Reply(as_json(await asyncio.to_thread(render.suggestion_detail_object, id, view)))
+
+
+@Route(
+    "POST /v1/workflows/{id}/suggestions/{number}/decline",
+    "declineSuggestion",
+    Permission.WRITE,
+    _SUGGESTIONS_RESPONSES,
+    body=DeclineSuggestionBody,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def decline(call: Call) -> AnyReply:
+    """Say no to a suggestion; it comes back only when its evidence has doubled."""
+    id, fields = await _authorized_workflow_id(call), await call.read(DeclineSuggestionBody)
+    mutation = q.DeclineSuggestion(
+        id, _suggestion_number(call), fields.reason, key=call_fingerprint(call, fields)
+    )
+    return await _suggestions_reply(await call.call_leader(mutation))
+
+
+@Route(
+    "POST /v1/workflows/{id}/what-if",
+    "askWhatIf",
+    Permission.READ,
+    {200: "WhatIf"},
+    body=WhatIfBody,
+    body_optional=True,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource="Workflow id",
+)
+async def what_if(call: Call) -> AnyReply:
+    """The last executions of the live version again, on paper: with other workers, load or definition."""
+    id, fields = await _authorized_workflow_id(call), await call.read(WhatIfBody)
+    if fields.workflow and fields.suggestion is not None:
+        raise invalid_value("workflow", "give `workflow` (a payload) or `suggestion` (a number), not both")
+    live, definition = await call.call_leader(q.GetSuggestions(id)), None
+    if live.missing:
+        raise Conflict(live.missing)
+    if fields.suggestion is not None:
+        definition = await asyncio.to_thread(
+            render.patched_definition, await call.call_leader(q.GetSuggestion(id, fields.suggestion))
+        )
+    elif fields.workflow:
+        definition = await _validate_payload(call, bytes(fields.workflow))
+    change, now = WhatIfScenario(fields.workers, fields.slots, fields.rate, definition), time.time()
+    found = await request_handler.run_simulation(
+        call, id, live.version, live.payload, now - fields.last_s, now, change
+    )
+    return Reply(as_json(render.what_if_object(id, live.version, found)))
+
+
+async def _authorized_workflow_id(call: Call) -> str:
+    """Raises Forbidden, by the name alone; NotFound; Conflict for the feature level."""
+    call.query()
+    id = workflow_id_of(call)
+    for permission in (Permission.WORKFLOWS, Permission.READ):
+        await call.check(permission, PolicyResource("Workflow", id))
+    call.check_level(OPTIMIZING_LEVEL, "suggestions and what-if")
+    return id
+
+
+def _suggestion_number(call: Call) -> int:
+    text = call.parameters["number"]
+    if not (text.isascii() and text.isdigit() and len(text) <= 9):
+        raise NotFound(f"a suggestion is known by its number, and {text[:50]!r} is none")
+    return int(text)
+
+
+def _experiment_request(id: str, fields: PlanSuggestionsBody, reason: str) -> q.ExperimentRequest:
+    terms = parse_canary_options(
+        fields.steps, fields.every_s, fields.min, fields.by_key, s_max=EXPERIMENT_TIMEOUT_S
+    )
+    return q.ExperimentRequest(id, fields.numbers, terms, reason)
+
+
+async def _validate_payload(call: Call, payload: bytes) -> bytes:
+    """By the node's own step types, which the process of a replay does not have. Raises RequestInvalid."""
+    payload = payload.decode(errors="replace").encode()
+    check = partial(call.node.check, packages=await call.node.catalog.shelf())
+    report = await asyncio.to_thread(check, payload)
+    if not report.valid:
+        problems = [Problem(each.path, each.message, each.code) for each in report.problems]
+        raise RequestInvalid(report.error, code="workflow_invalid", problems=problems)
+    return payload
+
+
+async def _suggestions_reply(view: SuggestionsView) -> Reply:
+    return Reply(as_json(await asyncio.to_thread(render.suggestions_object, view)))

@@ -1,0 +1,230 @@
+"""Fetches the usual times that the leader wants. It has no timer: while nobody asks, it waits."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, NamedTuple, Self
+
+import msgspec
+
+from node.analytics_query import CATCHING_UP, AnalyticsResult, TenantScope
+from node.api.shared.analytics import AnalyticsQueryService
+from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.reads.duration_cache import (
+    CachedDurations,
+    DurationDetail,
+    DurationKey,
+    DurationStats,
+)
+from node.coordinator.leader.reads.eta import is_open_ended
+from node.coordinator.prediction.run_sample import runs_min, runs_read_max
+from node.coordinator.prediction.step_stats import attempts_min
+from node.coordinator.state.cost.usage import DAY_S, UsageKey, UsageRow
+from node.coordinator.state.executions.program import Program
+from node.errors import ThaiyyalError
+from node.features.optimizer.estimates.analytics_queries import (
+    DurationsRequest,
+    ReadTypicalDurations,
+    TaskDescriptor,
+)
+
+log = logging.getLogger(__name__)
+
+usual_days_max: Final = 60
+"""Usual times are of executions that ended within so many days: a nightly workflow needs twenty nights."""
+FRESH_S: Final = 60.0
+"""Older times are fetched anew when they are asked for; those of few executions sooner."""
+FEW_EXECUTIONS: Final = 200
+FEW_FRESH_S: Final = 5.0
+_REFRESH_RATIO: Final = 20
+_SLOW_REFRESH_S: Final = 900.0
+"""Fewer new executions than one for every `_NEWS` that have told the times are worth a query only after so long."""
+_BATCH_SIZE: Final = 4
+_PAUSE_FACTOR: Final = 1.0
+"""After a query, for each second that it took; and its answer stays fresh for at least `_DEAR` times as long."""
+_FRESHNESS_FACTOR: Final = 10.0
+_NO_DURATIONS: Final = DurationStats()
+
+DurationsReader = Callable[
+    [ReadTypicalDurations, TenantScope], Awaitable[AnalyticsResult[list[DurationStats]]]
+]
+
+
+class RecentWorkflowUsage(NamedTuple):
+    """Of one workflow, by the replicated sums: enough of its executions have begun `since`, or none before."""
+
+    executions: int
+    attempts: int
+    since: float
+
+
+def workflow_usage(
+    rows: Mapping[UsageKey, UsageRow], subject: DurationKey, now: float
+) -> RecentWorkflowUsage:
+    """Tells without a query whether the tables can know anything, and which of their days are needed."""
+    today = first = int(now // DAY_S)
+    executions = attempts = 0
+    for day in range(today, today - usual_days_max, -1):
+        if (row := rows.get((day, subject.tenant, subject.workflow))) is not None:
+            if day < today - 1 and executions >= 2 * runs_read_max:  # today's may all be under way
+                break
+            executions, attempts, first = executions + row.executions, attempts + row.attempts, day
+    return RecentWorkflowUsage(executions, attempts, first * DAY_S)
+
+
+def tasks_of(program: Program) -> list[TaskDescriptor]:
+    """As the tables know them: by the ids of steps."""
+    ids = program.plan.step_ids
+    return [
+        TaskDescriptor(
+            tuple(ids[step] for step in segment.steps),
+            program.last_types[segment.index] if len(segment.steps) == 1 else "",
+            not is_open_ended(program, segment.index),
+            _outermost_loop(program, segment.index),
+        )
+        for segment in program.segments
+    ]
+
+
+def _outermost_loop(program: Program, segment: int) -> int:
+    loop = -1
+    while (body := program.scope_of[segment]) in program.loop_of:
+        loop = segment = program.loop_of[body]
+    return loop
+
+
+class DurationFetcher(BackgroundService):
+    """On a node that holds the log; it has work only while that leads."""
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(
+            node.coordinator, lambda query, scope: node.service(AnalyticsQueryService).run_query(query, scope)
+        )
+
+    def __init__(self, coordinator: Coordinator | None, run_query: DurationsReader) -> None:
+        self._coordinator = coordinator
+        self._run_query = run_query
+        self._counts: Counter[str] = Counter()
+        self._problem = ""
+
+    async def run(self) -> None:
+        """See Part."""
+        if self._coordinator is None:
+            return await super().run()
+        times = self._coordinator.leader.eta.durations
+        while True:
+            took_s = await self.fetch(await times.next_requests(_BATCH_SIZE))
+            await asyncio.sleep(min(took_s * _PAUSE_FACTOR, FRESH_S))
+
+    async def fetch(self, subjects: Mapping[DurationKey, DurationDetail]) -> float:
+        """Those of one tenant; none of them is wanted afterwards. How long the tables took."""
+        coordinator = self._coordinator
+        assert coordinator is not None, "only a leader wants any"
+        times, started_at = coordinator.leader.eta.durations, coordinator.cluster_clock.now()
+        requests = {
+            subject: each
+            for subject, use in subjects.items()
+            if (each := self._prepare_request(coordinator, subject, use, started_at)) is not None
+        }
+        if not requests:
+            return 0.0
+        query = ReadTypicalDurations([request for request, _, _ in requests.values()])
+        self._counts["queries_total"] += 1
+        try:
+            response = await self._run_query(query, TenantScope(next(iter(requests)).tenant))
+        except ThaiyyalError as error:
+            self._log_problem(error.message)
+            response = None
+        now = coordinator.cluster_clock.now()
+        took_s = max(now - started_at, 0.0)
+        for index, (subject, (_, used, use)) in enumerate(requests.items()):
+            cached = times.entries.get(subject)
+            usual = response.value[index] if response else cached.usual if cached else _NO_DURATIONS
+            is_few = usual.executions < FEW_EXECUTIONS and response is not None
+            stale_at = now + (FEW_FRESH_S if is_few else max(FRESH_S, took_s * _FRESHNESS_FACTOR))
+            is_complete = response is not None and _is_complete(response, started_at)
+            size = len(msgspec.msgpack.encode(usual))
+            times.put(subject, CachedDurations(usual, size, stale_at, used, use, not is_complete, started_at))
+        if response is not None:
+            self._problem = ""
+        return took_s
+
+    def figures(self) -> Mapping[str, Any]:
+        """See Part."""
+        if self._coordinator is None:
+            return {}
+        times = self._coordinator.leader.eta.durations
+        return {"usual_queries_total": self._counts["queries_total"], "usual_bytes": times.bytes}
+
+    def _prepare_request(
+        self, coordinator: Coordinator, subject: DurationKey, use: DurationDetail, now: float
+    ) -> tuple[DurationsRequest, RecentWorkflowUsage, DurationDetail] | None:
+        """None: the tables have nothing to add, and no process is started to hear that."""
+        state, times = coordinator.state, coordinator.leader.eta.durations
+        definition, cached = state.definitions.get(subject.plan), times.entries.get(subject)
+        if definition is None or not definition.program.segments or not coordinator.is_leading:
+            times.drop_request(subject)
+            return None
+        used = workflow_usage(state.usage.rows, subject, now)
+        use = use if cached is None else max(use, cached.use)
+        if cached is not None and cached.use == use and not _needs_refresh(cached, used, now):
+            times.put(subject, msgspec.structs.replace(cached, old_at=now + FEW_FRESH_S))
+            return None
+        since = None
+        if used.executions >= runs_min or (use >= DurationDetail.STEPS and used.attempts >= attempts_min):
+            since = used.since
+        elif use == DurationDetail.TYPES and not coordinator.authorizer.has_rules_or_grants(subject.tenant):
+            since = _since_for_types(state.usage.rows, subject.tenant, now)
+        if since is None:
+            times.put(subject, CachedDurations(_NO_DURATIONS, 0, now + 1.0, None, use))
+            return None
+        tasks, since = tasks_of(definition.program), min(since, used.since)
+        return (
+            DurationsRequest(subject.workflow, subject.version, tasks, since, use == DurationDetail.TYPES),
+            used,
+            use,
+        )
+
+    def _log_problem(self, problem: str) -> None:
+        if not self._problem:
+            log_fields = {"event": "optimizing.times_unknown", "error": problem}
+            log.warning("usual times cannot be read; expected ends may be missing or old", extra=log_fields)
+        self._problem = problem
+
+
+def _needs_refresh(cached: CachedDurations, used: RecentWorkflowUsage, now: float) -> bool:
+    """Enough to ask the tables again, whose process would else never rest beside a client that polls."""
+    then = cached.change_token
+    if cached.is_partial or not isinstance(then, RecentWorkflowUsage):
+        return True
+    if used == then:
+        return False
+    attempts_each = used.attempts / max(used.executions, 1) or 1.0
+    new = max(abs(used.executions - then.executions), abs(used.attempts - then.attempts) / attempts_each)
+    return new >= cached.usual.executions // _REFRESH_RATIO or now - cached.at >= _SLOW_REFRESH_S
+
+
+def _since_for_types(rows: Mapping[UsageKey, UsageRow], tenant: str, now: float) -> float | None:
+    """Yesterday, if the tenant's workflows have had enough attempts since."""
+    yesterday, attempts = int(now // DAY_S) - 1, 0
+    for (day, row_tenant, _), row in rows.items():
+        if (
+            day >= yesterday
+            and row_tenant == tenant
+            and (attempts := attempts + row.attempts) >= attempts_min
+        ):
+            return yesterday * DAY_S
+    return None
+
+
+def _is_complete(response: AnalyticsResult[Any], started_at: float) -> bool:
+    """Asking again would give the same, as long as nothing more ends."""
+    freshness = response.freshness
+    is_catching_up = any(gap.why in CATCHING_UP for gap in freshness.gaps)
+    return freshness.complete_until >= started_at - 0.01 and not is_catching_up

@@ -1,0 +1,74 @@
+"""Whose rights a release has that begins when nobody is there: those that its caller has at that moment."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from node.authorization.permissions import Permission
+from node.caller import RECOVERY, Caller
+from node.coordinator.leader.security.authorization_context import is_barred, raise_denied
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.errors import Forbidden
+from node.features.optimizer.rows import AutoMode
+from node.features.optimizer.state import applied_from_folder_message
+from node.tenants import name_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+absent_s_max: Final = 30 * 86_400.0
+"""So long `auto` and suggestions that wait act for a login whose end the cluster is not told: one at an issuer, by a
+certificate, or without authentication. Then they stop, until somebody asks again."""
+
+
+class DelegationStatus(NamedTuple):
+    """`caller`: as they are now. None: they may not, for this reason; `is_over`: and will not."""
+
+    caller: Caller | None
+    why: str = ""
+    is_permanent: bool = False
+
+
+def storable_caller(caller: Caller) -> Caller:
+    """Without what is of one call. A token that is above the rules for an hour is bound by them later."""
+    if caller.method == RECOVERY:
+        caller = replace(caller, method="token" if caller.subject.startswith("token:") else "local")
+    return replace(
+        caller, asks=Permission.WRITE.value, carries=0, carrier="", signers=None, reason="", request_id=""
+    )
+
+
+def delegation_expires_at(leader: Coordinator, caller: Caller, since: float) -> float:
+    """When nothing is done for them any more. The node's own user stays what they are."""
+    if (token := leader.authorizer.token_of(caller.subject)) is not None:
+        return token.expires_at
+    return math.inf if caller.method == "local" else since + absent_s_max
+
+
+def check_delegation(leader: Coordinator, key: str, stored: Caller, since: float) -> DelegationStatus:
+    """May they register an unsigned version of this workflow, and release it, without anybody else?"""
+    caller = leader.authorizer.refresh_caller(stored)
+    if caller is None:
+        return DelegationStatus(None, f"{stored.subject} is let in no more", is_permanent=True)
+    if leader.cluster_clock.now() >= delegation_expires_at(leader, caller, since):
+        text = f"{stored.subject} has asked for it {absent_s_max / 86_400:g} days ago (limit: absent_s_max)"
+        return DelegationStatus(None, text, is_permanent=True)
+    resource = workflow_of(name_of(key)[1])
+    for permission in (Permission.WRITE, Permission.READ):
+        verdict = leader.authorizer.verdict(replace(caller, signers=()), permission, resource)
+        if verdict.answer != "yes":
+            try:
+                raise_denied(caller, permission, resource, verdict)
+            except Forbidden as error:  # a rule may forbid it for some hours only
+                return DelegationStatus(None, error.message, is_permanent=not is_barred(verdict))
+    return DelegationStatus(caller)
+
+
+def check_auto_mode(leader: Coordinator, key: str, auto: AutoMode) -> DelegationStatus:
+    """Nobody logs in afresh for it, and nobody agrees."""
+    if leader.state.workflows[key].applied:
+        return DelegationStatus(None, applied_from_folder_message(name_of(key)[1]), is_permanent=True)
+    return check_delegation(leader, key, auto.caller, auto.since)

@@ -1,0 +1,94 @@
+"""What is said before suggestions are tried: how long it will take, and what speaks against it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from node.coordinator.state.cost.budgets import applicable_budget_keys, budget_id
+from node.coordinator.state.resources.releases import SHARE_SCALE, ReleaseTerms
+from node.coordinator.state.state import State
+from node.errors import Problem, RequestInvalid
+from node.features.optimizer.experiments.evaluation import SAMPLE_SIZE_MIN, required_executions
+from node.features.optimizer.rows import EXPERIMENT_TIMEOUT_S, Suggestion
+from node.features.optimizer.suggestion import HISTORY_DAYS
+from node.tenants import name_of
+
+DEFAULT_TERMS: Final = ReleaseTerms((500, 2500, SHARE_SCALE), 900.0, 30)
+"""Of `auto`, and of whoever names none."""
+
+
+def check_terms(terms: ReleaseTerms) -> None:
+    """Raises RequestInvalid."""
+    field = text = ""
+    if len(terms.shares) < 2:
+        field, text = "steps", "a promise is judged while both versions get starts: name a share below 100"
+    elif len(terms.shares) * terms.every_s >= EXPERIMENT_TIMEOUT_S:
+        field, text = (
+            "every_s",
+            f"{len(terms.shares)} such steps do not end within the {HISTORY_DAYS} days that a try has",
+        )
+    if text:
+        raise RequestInvalid(f"{field}: {text}", code="invalid_value", problems=[Problem(field, text)])
+
+
+def estimate_duration_s(suggestions: Iterable[Suggestion], terms: ReleaseTerms, rate: float) -> float:
+    """One release at least, with so many starts in a second."""
+    if rate <= 0:
+        return math.inf
+    required = max(required_executions(each.found.promise, terms.judged_min) for each in suggestions)
+    *shares, last = [each / SHARE_SCALE for each in terms.shares[:-1]]
+    total = new = 0.0
+    for share in shares:
+        old_s = min(SAMPLE_SIZE_MIN, terms.judged_min) / (rate * (1 - share))
+        step_s = max(terms.every_s, (terms.judged_min - new) / (rate * share), old_s)
+        total, new = total + step_s, new + step_s * rate * share
+    # The old version has (1 - last) / last times as many that count.
+    required_new = required * max(1.0, last / (1 - last))
+    return total + max(terms.every_s, (required_new - new) / (rate * last)) + terms.every_s
+
+
+def budget_objection(
+    state: State, key: str, suggestions: Sequence[Suggestion], now: float, *, or_warned: bool
+) -> str:
+    """Why what spends more is not tried; "": nothing speaks against it."""
+    spending = next((each for each in suggestions if each.found.spends_more), None)
+    if spending is None:
+        return ""
+    for name in applicable_budget_keys(*name_of(key)):
+        if (budget := state.budgets.get(name)) is None or (status := budget.status_at(now)) == "free":
+            continue
+        if or_warned or (status == "used_up" and budget.terms.then != "nothing"):
+            how = "used up" if status == "used_up" else "nearly used up"
+            return f"suggestion {spending.number} spends more, and the budget {budget_id(name)} is {how}"
+    return ""
+
+
+def warnings_of(
+    state: State, key: str, rounds: Sequence[Sequence[Suggestion]], times_s: Sequence[float]
+) -> list[str]:
+    """Nothing here keeps a person from trying."""
+    id, found = name_of(key)[1], []
+    for suggestions, each_s in zip(rounds, times_s, strict=True):
+        numbers = ", ".join([str(each.number) for each in suggestions])
+        if each_s == math.inf:
+            found.append(f"nothing has started {id} by `live` for a week: {numbers} cannot be proved so")
+        elif each_s > EXPERIMENT_TIMEOUT_S:
+            found.append(
+                f"at this rate {numbers} would take {each_s / 86_400:,.0f} days, "
+                f"and is turned back after {HISTORY_DAYS}: "
+                "larger shares, as --steps 50%,100%, prove it sooner"
+            )
+    everything = [each for suggestions in rounds for each in suggestions]
+    if why := budget_objection(state, key, everything, state.now, or_warned=True):
+        found.append(why)
+    found += [
+        f"with {each.number} could differ: {text}" for each in everything for text in each.found.could_differ
+    ]
+    if state.workflows[key].applied:
+        found.append(
+            f"{id} is applied from a folder: once a change is kept, `workflows apply` stops at it until its file has "
+            f"the change too (`thaiyyal-node optimize show {id} {everything[0].number} --patch`)"
+        )
+    return found

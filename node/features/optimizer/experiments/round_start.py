@@ -1,0 +1,70 @@
+"""A round begins as any release does, for the present caller: its version is registered and held, then released."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from node.coordinator.engine import RegistrationOptions
+from node.coordinator.leader.versions.label_moves import LabelMove, LabelMoveRequest
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.resources.releases import OutcomeTally
+from node.coordinator.state.tables import encode
+from node.errors import Conflict
+from node.features.optimizer.lifecycle import TEXT_CHARS
+from node.features.optimizer.rows import Experiment, Suggestion, WorkflowSuggestions
+from node.features.optimizer.state import StartExperiment, StartExperimentRound, suggestions_row
+from node.tenants import name_of
+from thaiyyal.api.workflows.names import LIVE
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+def suggestions_in(row: WorkflowSuggestions, numbers: Sequence[int]) -> list[Suggestion]:
+    """Those of them that are open, in this order."""
+    return [each for each in map(row.suggestion, numbers) if each is not None]
+
+
+async def start_round(
+    leader: Coordinator, key: str, experiment: Experiment, *, start_command: StartExperiment | None = None
+) -> None:
+    """`wish`: not recorded yet; it is, once nothing stands in the way. Cut short anywhere, this can be done again: the
+    same definition is the same version. Raises what a registration and a release do."""
+    from node.features.optimizer.patches import PatchInvalid, apply_edits
+
+    tenant, id = name_of(key)
+    row, live = suggestions_row(leader.state, key), find_registered(leader.state, tenant, id).current
+    suggestions = suggestions_in(row, experiment.rounds[0])
+    if row.seen.version != live.version:
+        raise Conflict(f"version {live.version} of {id} has become live meanwhile")
+    payload = leader.state.definitions[live.plan].payload
+    edits = [edit for each in suggestions for edit in each.found.edits]
+    try:
+        after = await leader._definitions.offload(len(payload), lambda: apply_edits(payload, edits))
+    except PatchInvalid as error:
+        raise Conflict(f"the change does not fit version {live.version} of {id}: {error}") from None
+    reason = _reason(experiment, suggestions)
+    staged = await leader.register_workflow(
+        workflow_id=id,
+        payload=after,
+        name=live.name,
+        description=live.description,
+        options=RegistrationOptions(hold=True, reason=reason),
+    )
+    move = LabelMove(leader, LabelMoveRequest(id, LIVE, live.version, reason), "", to=staged.version)
+    command = StartExperimentRound(
+        *move.head, move.to, experiment.terms, OutcomeTally(), experiment.rounds[0]
+    )
+    move.should_propose(command)
+    earlier, _ = await move.prepare_release(command, force=False)
+    if start_command is not None:
+        await leader.propose(start_command, size=len(encode(start_command)))
+    await move.propose(replace(command, earlier=earlier))
+
+
+def _reason(experiment: Experiment, suggestions: Sequence[Suggestion]) -> str:
+    titles = "; ".join([f"suggestion {each.number}, {each.found.title}" for each in suggestions])
+    return ": ".join(filter(None, ["auto" if experiment.is_auto else experiment.reason, titles]))[:TEXT_CHARS]

@@ -1,0 +1,223 @@
+"""What a node does for suggestions while it leads. With nothing to try it wakes once a minute, and asks no tables."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from node.beat import BEAT_S, until_beat
+from node.caller import acting_as
+from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
+from node.errors import Conflict, Overloaded, ThaiyyalError, Unavailable
+from node.features.optimizer import analysis
+from node.features.optimizer.experiments import auto_mode
+from node.features.optimizer.experiments.monitor import ExperimentMonitor
+from node.features.optimizer.state import SUGGESTIONS, suggestions_row
+from node.tenants import name_of
+
+if TYPE_CHECKING:
+    from node.api.shared.analytics import AnalyticsQueryService
+    from node.coordinator.coordinator import Coordinator
+
+log: Final = logging.getLogger(__name__)
+
+IDLE_INTERVAL_S: Final = 60.0
+DUE_CHECK_INTERVAL_S: Final = 300.0
+"""So often it is seen which workflows are due for their hourly look."""
+looks_waiting_max: Final = 20
+"""Workflows of a tenant that wait for a look that somebody has asked for; they get it one by one. Then 429."""
+_FINISHED_REQUESTS_MAX: Final = 1000
+
+
+class _AnalysisRequest(NamedTuple):
+    """A look that somebody has asked for. Its task gives why it has failed."""
+
+    at: float
+    task: asyncio.Task[ThaiyyalError | None]
+
+
+class OptimizerManager:
+    """Owner of the looks and rounds under way on one coordinator."""
+
+    def __init__(
+        self, leader: Coordinator, tables: AnalyticsQueryService, has_spare_cpu: Callable[[], Awaitable[bool]]
+    ) -> None:
+        self.leader, self.tables = leader, tables
+        self.counts: Counter[str] = Counter()
+        self.monitor = ExperimentMonitor(leader, tables, self.counts)
+        self._has_spare_cpu = has_spare_cpu
+        self._wake = asyncio.Event()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._busy: dict[str, asyncio.Future[None]] = {}
+        self._requests: dict[str, _AnalysisRequest] = {}
+        self._changed: set[str] = set()  # `auto` has yet to see what that has found
+        self._analyzed_at: dict[
+            str, float
+        ] = {}  # hourly looks, and when: they may fail, or their rows be dropped
+        self._tenant_locks: dict[str, asyncio.Lock] = {}
+        self._hourly: asyncio.Task[None] | None = None
+        _MANAGERS[leader] = self
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        leader, swept_at, due_at = self.leader, 0.0, 0.0
+        while True:
+            await leader.wait_leading()
+            self._wake.clear()
+            table, now = SUGGESTIONS.of(leader.state), leader.cluster_clock.now()
+            autos, self._changed = self._changed, set()
+            if now >= swept_at + IDLE_INTERVAL_S - BEAT_S and leader.state.level >= OPTIMIZING_LEVEL:
+                swept_at, autos = now, set(table.with_auto_mode)
+                if now >= due_at and (self._hourly is None or self._hourly.done()):
+                    due_at = now + DUE_CHECK_INTERVAL_S - IDLE_INTERVAL_S / 2
+                    self._hourly = self._spawn(self._guarded(self.analyze_due()))
+            self.monitor.keep_only(table.with_experiment)
+            for key in sorted((table.with_experiment | (autos & table.with_auto_mode)) - self._busy.keys()):
+                self._spawn(self._guarded(self.advance(key, may_start=key in autos)))
+            await until_beat(BEAT_S if table.with_experiment else IDLE_INTERVAL_S, unless=self._wake)
+
+    async def close(self) -> None:
+        """Ends all that it has begun."""
+        _MANAGERS.pop(self.leader, None)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def wake(self, key: str) -> None:
+        """Something has changed for this workflow."""
+        self._changed.add(key)
+        self._wake.set()
+
+    async def wait_free(self, key: str) -> None:
+        """Until nothing else is done for this workflow; `claim` follows without an `await`."""
+        while key in self._busy:
+            await asyncio.shield(self._busy[key])
+
+    @contextmanager
+    def claim(self, key: str) -> Iterator[None]:
+        """One thing at a time is done for a workflow."""
+        self._busy[key] = done = asyncio.get_running_loop().create_future()
+        try:
+            yield
+        finally:
+            del self._busy[key]
+            done.set_result(None)
+
+    async def advance(self, key: str, *, may_start: bool = True) -> None:
+        """Its `auto`, and what it tries. Raises what the next time may not."""
+        await self.wait_free(key)
+        with self.claim(key):
+            had_experiment = suggestions_row(self.leader.state, key).trying is not None
+            await auto_mode.advance(self.leader, key, may_start=may_start)
+            await self.monitor.advance(key)
+            if not had_experiment and suggestions_row(self.leader.state, key).trying is not None:
+                self._wake.set()
+
+    async def analyze_due(self) -> None:
+        """One workflow after the other, while there is a processor to spare."""
+        now = self.leader.cluster_clock.now()
+        self._analyzed_at = {
+            key: at for key, at in self._analyzed_at.items() if now < at + analysis.ANALYSIS_INTERVAL_S
+        }
+        for key in await analysis.workflows_due(self.leader):
+            if key in self._analyzed_at or suggestions_row(self.leader.state, key).looked_at > now:
+                continue
+            if self._tenant_lock(key).locked():
+                continue  # other tenants do not wait for the looks that this one asks for
+            try:
+                await self._analyze(key, self._has_spare_cpu)
+            except analysis.NoSpareCpu:
+                self.counts["put_off_total"] += 1
+                return
+            except ThaiyyalError as error:
+                if not self.leader.is_leading:
+                    return
+                log_fields = dict(zip(("tenant", "workflow"), name_of(key), strict=True), error=error.message)
+                log.warning(
+                    "the rules cannot look at a workflow", extra={"event": "optimizing.unseen", **log_fields}
+                )
+            self._analyzed_at[key] = now
+
+    async def request_analysis(self, key: str, since: float, wait_s: float) -> bool:
+        """One that was asked for at that time or later. False: it is still under way. Raises why it has failed."""
+        request = self._requests.get(key)
+        if request is None or (request.task.done() and request.at < since):
+            tenant = name_of(key)[0]
+            own = [each for name, each in self._requests.items() if name_of(name)[0] == tenant]
+            if sum(not each.task.done() for each in own) >= looks_waiting_max:
+                text = f"{looks_waiting_max} workflows of this tenant wait for a look; try again in a minute"
+                raise Overloaded(text, limit="looks_waiting_max")
+            for name in [name for name, each in self._requests.items() if each.task.done()][
+                :-_FINISHED_REQUESTS_MAX
+            ]:
+                del self._requests[name]
+            task = self._spawn(self._analyze_on_request(key))
+            request = self._requests[key] = _AnalysisRequest(self.leader.cluster_clock.now(), task)
+        await asyncio.wait([request.task], timeout=wait_s)
+        if not request.task.done():
+            return False
+        if request.task.cancelled():
+            raise Unavailable("the node that leads is stopping; try again in a moment")
+        if (failure := request.task.result()) is not None:
+            raise failure
+        return request.at >= since
+
+    async def _analyze_on_request(self, key: str) -> ThaiyyalError | None:
+        try:
+            try:
+                await self._analyze(key, None)
+            except Conflict:  # another version has become live
+                await self._analyze(key, None)
+        except ThaiyyalError as error:
+            return error
+        return None
+
+    def _tenant_lock(self, key: str) -> asyncio.Lock:
+        return self._tenant_locks.setdefault(name_of(key)[0], asyncio.Lock())
+
+    async def _analyze(self, key: str, has_spare_cpu: Callable[[], Awaitable[bool]] | None) -> None:
+        async with self._tenant_lock(key):
+            row, workflow = suggestions_row(self.leader.state, key), self.leader.state.workflows.get(key)
+            if (
+                row.trying is not None
+                and workflow is not None
+                and workflow.current.version != row.seen.version
+            ):
+                await self.advance(key, may_start=False)  # its end is recorded first
+            await analysis.WorkflowAnalysis(self.leader, self.tables, self.counts, key, has_spare_cpu).run()
+        self.wake(key)
+
+    def _spawn(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        with acting_as(None):
+            task = asyncio.create_task(work, name="optimizing")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _guarded(self, work: Coroutine[Any, Any, None]) -> None:
+        """Advice must not end a node."""
+        try:
+            await work
+        except ThaiyyalError as error:  # the next time, or the next leader, does it
+            log.debug(
+                "work for suggestions is put off",
+                extra={"event": "optimizing.put_off", "error": error.message},
+            )
+        except Exception:
+            log.exception("work for suggestions has met a fault of ours", extra={"event": "optimizing.fault"})
+
+
+_MANAGERS: Final[dict[Coordinator, OptimizerManager]] = {}
+
+
+def optimizer_of(leader: Coordinator) -> OptimizerManager:
+    """Raises Unavailable."""
+    if leader not in _MANAGERS:
+        raise Unavailable(
+            "suggestions need the tables of analytics, and the node that leads runs without them"
+        )
+    return _MANAGERS[leader]

@@ -1,0 +1,72 @@
+"""What the members offer and cost, as far as rules need it: so that no patch asks for what none of them has."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.language.messages import ResourceSize, StepPolicy
+from node.language.policies.policy import required_labels
+from node.sites import site_of
+
+if TYPE_CHECKING:
+    from node.coordinator.state.state import State
+
+offers_max: Final = 200
+"""Different ones; of more, rules are told none."""
+
+
+class NodeOffer(Struct, frozen=True):
+    """Of a member that is up and takes work. `per_hour`: its price by part (`cpu`, `memory`, what is counted); empty
+    where no row of the price list fits."""
+
+    labels: dict[str, str]
+    slots: int
+    queues: tuple[str, ...] | None = None  # None: every queue
+    size: ResourceSize | None = None  # for steps with `resources`
+    per_hour: dict[str, float] = {}
+    count: int = 1  # members that are alike
+
+    def can_run(self, policy: StepPolicy) -> bool:
+        """Whether a step with this policy may run there."""
+        if self.queues is not None and (policy.queue or "default") not in self.queues:
+            return False
+        if not required_labels(policy.labels).items() <= self.labels.items():
+            return False
+        if policy.resources is None:
+            return True
+        required, available = policy.resources.size, self.size
+        return (
+            available is not None
+            and required.millicpu <= available.millicpu
+            and required.memory <= available.memory
+            and all(count <= dict(available.counts).get(name, 0) for name, count in required.counts)
+        )
+
+
+def offers_of(state: State, now: float) -> tuple[NodeOffer, ...]:
+    """Members that are alike have one together."""
+    from node.coordinator.state.cost.prices import PriceLookup, price_list_of
+    from node.coordinator.state.cost.usage import DAY_S
+
+    chooser, found = PriceLookup(price_list_of(state).prices), dict[str, NodeOffer]()
+    for _, member in sorted(state.membership.members.items()):
+        if not member.up or not member.slots or member.draining or member.paused is not None:
+            continue
+        if not state.regions.takes_tasks(site_of(member.labels).region):
+            continue
+        price = chooser.node(member.labels, int(now // DAY_S))
+        offer = NodeOffer(
+            dict(sorted(member.labels.items())),
+            member.slots,
+            None if member.queues is None else tuple(sorted(member.queues)),
+            None if member.offer is None else member.offer.size,
+            {name: float(price.per_hour) * float(part) for name, part in price.parts.items()}
+            if price
+            else {},
+        )
+        identical = found.get(repr(offer))
+        found[repr(offer)] = offer if identical is None else replace(offer, count=identical.count + 1)
+    return tuple(found.values()) if len(found) <= offers_max else ()

@@ -1,0 +1,149 @@
+"""A definition as rules see it: compiled without the user's code, and with what is in force for each step."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, Final
+
+import msgspec
+
+from node.language.loading.loader import load
+from node.language.messages import ControlPlan, SegmentPlan, StepPolicy
+from node.language.packages.pins import Packages
+from node.language.packages.placeholders import placeholder_packages_for
+from node.language.plan import Plan, compile_plan
+from node.language.policies.node_labels import placeholder_step_type, placeholder_step_types, python_name
+from node.language.steps.registry import LEVEL1
+from node.language.versions.fingerprint import parse_definition_json
+
+GUARDS: Final = ("retry", "timeout", "try_catch")
+_EFFECT_ORDER: Final = ("pure", "read", "write")
+
+
+@dataclass(frozen=True, slots=True)
+class OutlineStep:
+    """A step at its place. `policy` is that in force, with what its guards say."""
+
+    id: str
+    type: str
+    effect: str  # pure | read | write | wait
+    data: Mapping[str, Any]  # as it is written
+    policy: StepPolicy
+    python: str  # the name of the user's function; "": it is built in
+    loops: tuple[str, ...]  # around it, the outermost first; an approval is one for its reminders
+    guards: tuple[str, ...]  # behind it, at level 2
+    task_steps: tuple[str, ...]  # the steps of its task, itself among them
+    segment: SegmentPlan
+
+    @property
+    def is_caught(self) -> bool:
+        """Whether an error port or a guard takes its failure."""
+        return bool(self.segment.error_edges) and self.task_steps[-1] == self.id
+
+
+class WorkflowOutline:
+    """Raises LoadError. `control` is the plan that the cluster has stored for the version: it tells the effects of
+    Python steps. Without it they count as writes."""
+
+    def __init__(self, payload: bytes, control: ControlPlan | None = None) -> None:
+        self.payload = payload
+        self._effects: Mapping[str, str] = {}
+        self._packages: Packages = {}
+        if control is not None and control.packages:
+            self._packages = placeholder_packages_for(payload, control)
+        self.plan = self._compile(payload, "read")
+        self._effects = _effects_of(self.plan, control)
+        if self._effects:
+            self.plan = self._compile(payload, "write")
+
+    def with_payload(self, payload: bytes) -> WorkflowOutline:
+        """Of a patched definition, or of another version, with the same Python steps. Raises LoadError."""
+        found = WorkflowOutline.__new__(WorkflowOutline)
+        found.payload, found._effects, found._packages = payload, self._effects, self._packages
+        found.plan = self._compile(payload, "write")
+        return found
+
+    @property
+    def level(self) -> int:
+        """Of the language."""
+        return self.plan.level
+
+    @cached_property
+    def steps(self) -> dict[str, OutlineStep]:
+        """By id, in the order of execution."""
+        plan, found = self.plan, {}
+        owners = {each.body: each for each in plan.segments if each.body is not None}
+        guards_after: dict[str, list[str]] = {}
+        for step in plan.steps if plan.level > 1 else ():
+            if step.type in GUARDS and step.sources:
+                guards_after.setdefault(step.sources[0][0], []).append(step.id)
+        for segment in plan.segments:
+            loops, scope = [], segment.scope
+            while scope:
+                loops.append(plan.steps[owners[scope].steps[0]].id)
+                scope = owners[scope].scope
+            task_steps = tuple(plan.steps[index].id for index in segment.steps)
+            for step in map(plan.steps.__getitem__, segment.steps):
+                guards = list(guards_after.get(step.id, ()))
+                for guard in guards:
+                    guards += guards_after.get(guard, ())
+                found[step.id] = OutlineStep(
+                    step.id,
+                    step.type,
+                    step.effect,
+                    step.step.raw or {},
+                    segment.policy or StepPolicy(),
+                    python_name(step.step, plan.level),
+                    tuple(reversed(loops)),
+                    tuple(guards),
+                    task_steps,
+                    segment,
+                )
+        return {step.id: found[step.id] for step in plan.steps}
+
+    def body_of(self, loop: str) -> list[OutlineStep]:
+        """With the steps of the loops in it."""
+        return [step for step in self.steps.values() if loop in step.loops]
+
+    def guard_of(self, step: OutlineStep, type: str) -> OutlineStep | None:
+        """Its `retry`, `timeout` or `try_catch`."""
+        return next((self.steps[id] for id in step.guards if self.steps[id].type == type), None)
+
+    def _compile(self, payload: bytes, default_effect: str) -> Plan:
+        try:
+            names = placeholder_step_types(parse_definition_json(payload)).keys() - LEVEL1.keys()
+        except (ValueError, RecursionError, AttributeError):
+            names = set()  # the loader says what is wrong
+        registry = {
+            name: placeholder_step_type(name, self._effects.get(name, default_effect)) for name in names
+        }
+        packages = {
+            pin: msgspec.structs.replace(
+                package,
+                steps={
+                    name: msgspec.structs.replace(step, effect=self._effects.get(name, default_effect))
+                    for name, step in package.steps.items()
+                },
+            )
+            for pin, package in self._packages.items()
+        }
+        return compile_plan(load(payload, registry={**registry, **LEVEL1}, packages=packages))
+
+
+def _effects_of(plan: Plan, control: ControlPlan | None) -> dict[str, str]:
+    """Of Python steps, by name: the strongest that a step of it has, whose policy does not say another."""
+    stored: dict[str, str] = {}
+    if control is not None:
+        for segment in control.segments:
+            for index in segment.steps:
+                is_own = index == segment.steps[-1] and segment.effect != "wait"
+                stored[control.step_ids[index]] = segment.effect if is_own else "pure"
+    found: dict[str, str] = {}
+    for step in plan.steps:
+        policy = step.step.policy or StepPolicy()
+        if (name := python_name(step.step, plan.level)) and policy.effect is None:
+            effect = stored.get(step.id, "read" if policy.hedge else "write")
+            found[name] = max(found.get(name, "pure"), effect, key=_EFFECT_ORDER.index)
+    return found

@@ -1,0 +1,342 @@
+"""What nodes ask the leader about suggestions. Rights are judged here, as they are for a release."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.caller import DRY_RUN, NODE_SUBJECT, Caller, acting_as, current_caller
+from node.cluster.rpc.queries import LeaderCaller, Mutation, OnceKey, Query
+from node.coordinator.leader.pending_call import refusal_error
+from node.coordinator.leader.versions.registry import find_registered
+from node.coordinator.state.effects import CommandRefused
+from node.coordinator.state.feature_levels import OPTIMIZING_LEVEL
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import ReleaseTerms
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, Forbidden, Problem, RequestInvalid, ThaiyyalError, Unavailable
+from node.features.optimizer import lifecycle, rows, state
+from node.features.optimizer.analysis import AnalyticsTablesUnavailable, fetch_traffic
+from node.features.optimizer.experiments import planning, round_outcomes
+from node.features.optimizer.experiments.delegation import check_delegation, storable_caller
+from node.features.optimizer.experiments.round_start import start_round, suggestions_in
+from node.features.optimizer.manager import optimizer_of
+from node.features.optimizer.rows import AutoMode, Experiment, tried_at_once_max
+from node.features.optimizer.simulation.queries import GetSimulationInputs  # noqa: F401 - it is looked for here
+from node.features.optimizer.state import get_open_suggestion, suggestions_row
+from node.features.optimizer.views import (
+    ExperimentView,
+    SuggestionsView,
+    SuggestionView,
+    experiment_view,
+    suggestion_view,
+    suggestions_view,
+    unavailable_reason,
+)
+from node.tenants import key_of, name_of, own_tenant
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+METHOD: Final = "engine.optimizing"
+look_s_max: Final = 300.0
+"""So long a call waits for the look that it has asked for. Then it gets 503, and the look goes on."""
+_WAIT_S: Final = 5.0
+
+
+class GetSuggestions(Query[SuggestionsView], frozen=True, tag=1):
+    """Raises NotFound."""
+
+    method = METHOD
+    asked_by = "any node"
+    workflow_id: str
+
+    async def execute(self, leader: Coordinator) -> SuggestionsView:
+        leader.authorizer.check_workflow(self.workflow_id)
+        return suggestions_view(leader, _key(leader, self.workflow_id))
+
+
+class SuggestionDetailView(Struct, frozen=True, array_like=True):
+    """`payload`: of `version`, which it is a patch of."""
+
+    version: int
+    payload: Plain
+    suggestion: SuggestionView
+
+
+class GetSuggestion(Query[SuggestionDetailView], frozen=True, tag=2):
+    """Raises NotFound with what has become of it, Conflict where another version is live."""
+
+    method = METHOD
+    asked_by = "any node"
+    workflow_id: str
+    number: int
+
+    async def execute(self, leader: Coordinator) -> SuggestionDetailView:
+        leader.authorizer.check_workflow(self.workflow_id)
+        key = _key(leader, self.workflow_id)
+        with _refusals_as_errors():
+            found = get_open_suggestion(leader.state, key, self.number)
+        row, workflow = suggestions_row(leader.state, key), leader.state.workflows[key]
+        version = workflow.find_version(row.seen.version) or workflow.current
+        return SuggestionDetailView(
+            version.version, leader.state.definitions[version.plan].payload, suggestion_view(row, found)
+        )
+
+
+class AnalysisProgress(Struct, frozen=True, array_like=True):
+    """`view` None: it is under way; ask again with this `since`. `failure`: why the tables have not answered; as an
+    error, the node that asks would send it again and again."""
+
+    since: float
+    view: SuggestionsView | None
+    failure: str = ""
+
+
+class AnalyzeWorkflow(Mutation[AnalysisProgress], frozen=True, tag=431):
+    """See `looked`. `since` 0: now."""
+
+    asked_by = "any node"
+    is_remembered = False
+    workflow_id: str
+    since: float
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> AnalysisProgress:
+        leader.authorizer.check_workflow(self.workflow_id)
+        key, since = _key(leader, self.workflow_id), self.since or leader.cluster_clock.now()
+        _check_available(leader)
+        try:
+            is_done = await optimizer_of(leader).request_analysis(key, since, _WAIT_S)
+        except AnalyticsTablesUnavailable as error:
+            return AnalysisProgress(since, None, error.message)
+        return AnalysisProgress(since, suggestions_view(leader, key) if is_done else None)
+
+
+async def analyze_and_wait(call_leader: LeaderCaller, workflow_id: str) -> SuggestionsView:
+    """The rules look at once. Raises NotFound, Conflict, Overloaded, Unavailable."""
+    since = 0.0
+    for _ in range(int(look_s_max / _WAIT_S)):
+        progress = await call_leader(AnalyzeWorkflow(workflow_id, since))
+        if progress.failure:
+            raise Unavailable(progress.failure)
+        if progress.view is not None:
+            return progress.view
+        since = progress.since
+    raise Unavailable(
+        f"the rules are still looking at {workflow_id} (limit: look_s_max); ask again in a minute"
+    )
+
+
+class ExperimentRequest(Struct, frozen=True, array_like=True):
+    """What somebody wants tried."""
+
+    workflow_id: str
+    numbers: tuple[int, ...]
+    terms: ReleaseTerms = planning.DEFAULT_TERMS
+    reason: str = ""
+
+
+class ExperimentPlanView(Struct, frozen=True, array_like=True):
+    """`rounds`: one release for each. `rate`: starts in a second. `takes_s`: all rounds at least; None: nothing starts
+    the workflow. `trying`: None for a dry run."""
+
+    id: str
+    rounds: tuple[tuple[int, ...], ...]
+    shares: tuple[int, ...]
+    every_s: float
+    rate: float
+    takes_s: float | None
+    warnings: list[str]
+    trying: ExperimentView | None = None
+
+
+class PlanExperiment(Query[ExperimentPlanView], frozen=True, tag=3):
+    """Raises as TrySuggestions, but asks for nobody's agreement."""
+
+    method = METHOD
+    asked_by = "any node"
+    wish: ExperimentRequest
+
+    async def execute(self, leader: Coordinator) -> ExperimentPlanView:
+        _check_permissions(leader, self.wish.workflow_id, signers=(), for_real=False)
+        return await _plan(leader, _build_start_command(leader, self.wish, ""))
+
+
+class TrySuggestions(Mutation[ExperimentPlanView], frozen=True, tag=434):
+    """Raises NotFound, Conflict, RequestInvalid, Unavailable, and what a registration and a release do."""
+
+    asked_by = "any node"
+    wish: ExperimentRequest
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ExperimentPlanView:
+        id, terms = self.wish.workflow_id, self.wish.terms
+        _check_permissions(leader, id, signers=(), for_real=False)
+        key = _key(leader, id)
+        _check_available(leader)
+        manager = optimizer_of(leader)
+        await manager.wait_free(key)
+        with manager.claim(key):
+            row = suggestions_row(leader.state, key)
+            if self.key in row.keys:
+                rounds = lifecycle.group_into_rounds(suggestions_in(row, self.wish.numbers)) or (
+                    self.wish.numbers,
+                )
+                plan = _plan_at_rate(leader, key, rounds, terms, row.seen.rate)
+                return replace(plan, trying=experiment_view(leader, key))
+            command = _build_start_command(leader, self.wish, self.key)
+            plan = await _plan(leader, command)
+            try:
+                await start_round(leader, key, command.trying, start_command=command)
+            except (Conflict, Forbidden, RequestInvalid) as error:
+                # Whoever is told no has nothing begun behind their back.
+                experiment = suggestions_row(leader.state, key).trying
+                if experiment is not None and not experiment.release:
+                    with suppress(ThaiyyalError):
+                        await manager.monitor.end(
+                            round_outcomes.end_with_outcome(key, experiment, rows.STOPPED, error.message)
+                        )
+                raise
+            finally:
+                manager.wake(key)
+        return replace(plan, trying=experiment_view(leader, key))
+
+
+class DeclineSuggestion(Mutation[SuggestionsView], frozen=True, tag=432):
+    """Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    workflow_id: str
+    number: int
+    reason: str
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> SuggestionsView:
+        _check_permissions(leader, self.workflow_id, for_real=False)
+        key = _key(leader, self.workflow_id)
+        leader.check_level(OPTIMIZING_LEVEL)
+        command = state.RecordDecline(
+            key, self.key, self.number, leader.caller_names("")[0], self.reason[: lifecycle.TEXT_CHARS]
+        )
+        if self.key not in suggestions_row(leader.state, key).keys:
+            with _refusals_as_errors():
+                command.check(leader.state)
+            _check_permissions(leader, self.workflow_id, for_real=True)
+            await leader.propose(command, size=len(encode(command)))
+        return suggestions_view(leader, key)
+
+
+class SwitchAutoMode(Mutation[SuggestionsView], frozen=True, tag=433):
+    """On only for somebody who may release by themselves; nobody has to agree to off. Raises NotFound, Conflict,
+    Forbidden."""
+
+    asked_by = "any node"
+    workflow_id: str
+    on: bool
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> SuggestionsView:
+        _check_permissions(leader, self.workflow_id, for_real=False)
+        key, now, auto = _key(leader, self.workflow_id), leader.cluster_clock.now(), None
+        if self.on:
+            _check_available(leader)
+            auto = AutoMode(replace(_caller(), agreed=(), login_at=0.0), now)
+            if why := check_delegation(leader, key, auto.caller, now).why:
+                raise Forbidden(f"auto releases when nobody is there to sign, agree or log in, and {why}")
+        command = state.SetAutoMode(key, self.key, auto)
+        await leader.propose(command, size=len(encode(command)))
+        with suppress(Unavailable):
+            optimizer_of(leader).wake(key)
+        return suggestions_view(leader, key)
+
+
+def _key(leader: Coordinator, workflow_id: str) -> str:
+    find_registered(leader.state, own_tenant(), workflow_id)
+    return key_of(own_tenant(), workflow_id)
+
+
+def _caller() -> Caller:
+    return storable_caller(current_caller() or Caller(NODE_SUBJECT, own_tenant(), "admin", "local"))
+
+
+def _check_permissions(
+    leader: Coordinator, workflow_id: str, *, for_real: bool, signers: tuple[str, ...] | None = None
+) -> None:
+    """Whoever may not is refused at once; others are asked to agree last, when nothing else stands in the way."""
+    caller = current_caller()
+    with acting_as(
+        caller and replace(caller, signers=signers, agreed=caller.agreed if for_real else (DRY_RUN,))
+    ):
+        leader.authorizer.check_workflow(workflow_id)
+
+
+def _check_available(leader: Coordinator) -> None:
+    leader.check_level(OPTIMIZING_LEVEL)
+    if missing := unavailable_reason(leader):
+        raise Conflict(missing)
+
+
+@contextmanager
+def _refusals_as_errors() -> Iterator[None]:
+    try:
+        yield
+    except Refusal as refused:
+        raise refusal_error(CommandRefused(refused.code, refused.message)) from None
+
+
+def _build_start_command(
+    leader: Coordinator, request: ExperimentRequest, idempotency_key: str
+) -> state.StartExperiment:
+    """Raises what `apply` would refuse it with, and more."""
+    key, now, numbers = (
+        _key(leader, request.workflow_id),
+        leader.cluster_clock.now(),
+        dict.fromkeys(request.numbers),
+    )
+    _check_available(leader)
+    if not 0 < len(numbers) <= tried_at_once_max:
+        text = f"name 1 to {tried_at_once_max} suggestions (limit: tried_at_once_max)"
+        raise RequestInvalid(f"numbers: {text}", code="invalid_value", problems=[Problem("numbers", text)])
+    planning.check_terms(request.terms)
+    with _refusals_as_errors():
+        suggestions = [get_open_suggestion(leader.state, key, number) for number in numbers]
+        experiment = Experiment(
+            lifecycle.group_into_rounds(suggestions),
+            request.terms,
+            _caller(),
+            request.reason[: lifecycle.TEXT_CHARS],
+            False,
+            now,
+        )
+        command = state.StartExperiment(key, idempotency_key, experiment)
+        command.check(leader.state)
+    if why := planning.budget_objection(leader.state, key, suggestions, now, or_warned=False):
+        raise Conflict(f"{why}: try it when the budget is raised, or in its next period")
+    return command
+
+
+async def _plan(leader: Coordinator, command: state.StartExperiment) -> ExperimentPlanView:
+    key, experiment = command.workflow, command.trying
+    with acting_as(None):
+        rate = (await fetch_traffic(leader, optimizer_of(leader).tables, key)).value.rate
+    with _refusals_as_errors():
+        command.check(leader.state)  # a look may have come between
+    return _plan_at_rate(leader, key, experiment.rounds, experiment.terms, rate)
+
+
+def _plan_at_rate(
+    leader: Coordinator, key: str, rounds: tuple[tuple[int, ...], ...], terms: ReleaseTerms, rate: float
+) -> ExperimentPlanView:
+    """Times and warnings are of those that are still open."""
+    row = suggestions_row(leader.state, key)
+    still_open = [found for each in rounds if (found := suggestions_in(row, each))]
+    times = [planning.estimate_duration_s(each, terms, rate) for each in still_open]
+    total = sum(times) if sum(times) < math.inf else None
+    warnings = planning.warnings_of(leader.state, key, still_open, times) if still_open else []
+    return ExperimentPlanView(name_of(key)[1], rounds, terms.shares, terms.every_s, rate, total, warnings)

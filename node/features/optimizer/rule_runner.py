@@ -1,0 +1,112 @@
+"""One rule is run, and what it gives is checked before anybody sees it."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Iterator
+from importlib import import_module
+from typing import Final
+
+import duckdb
+
+from node.analytics_query import AnalyticsTables
+from node.errors import Unavailable
+from node.features.optimizer import rules
+from node.features.optimizer.analytics_queries import FindSuggestions, RuleResult, rule_s_max
+from node.features.optimizer.outline import WorkflowOutline
+from node.features.optimizer.patches import PatchInvalid, apply_edits
+from node.features.optimizer.rules.rule import RuleContext
+from node.features.optimizer.suggestion import RuleFinding
+from node.language.definition import LoadError
+from node.language.versions.fingerprint import definition_fingerprint
+
+found_by_rule_max: Final = 20
+attempts_looked_at_max: Final = 1_000_000
+"""Of a workflow that has more in the period, the newest."""
+
+_SYSTEM_ERRORS: Final = (
+    MemoryError,
+    duckdb.OutOfMemoryException,
+    duckdb.IOException,
+    duckdb.InvalidInputException,
+    duckdb.FatalException,
+)
+"""No faults of a rule: whoever runs the process knows what to do, as about a damaged file."""
+
+
+class _DeadlineExceeded(BaseException):
+    """It passes through a rule, whatever that catches."""
+
+
+class _TablesWithDeadline:
+    """Tables that begin no query after the time is over."""
+
+    def __init__(self, tables: AnalyticsTables, clock: Callable[[], float]) -> None:
+        self.now = tables.now
+        self._tables, self._clock = tables, clock
+        self._deadline = clock() + rule_s_max * 0.7  # the query under way has the rest
+
+    def rows(self, sql: str, *values: object) -> list[tuple[object, ...]]:
+        self.check()
+        return self._tables.rows(sql, *values)
+
+    def check(self) -> None:
+        if self._clock() > self._deadline:
+            raise _DeadlineExceeded
+
+
+def run_rule(
+    tables: AnalyticsTables, query: FindSuggestions, clock: Callable[[], float] = time.monotonic
+) -> RuleResult:
+    """Raises Unavailable for a kind of a later release."""
+    if query.kind not in rules.KINDS:
+        raise Unavailable(f"this node has no rule {query.kind[:80]!r}; upgrade it")
+    find: Callable[[RuleContext], Iterator[RuleFinding]] = import_module(
+        f"{rules.__name__}.{query.kind}"
+    ).find
+    timed = _TablesWithDeadline(tables, clock)
+    found: dict[str, RuleFinding] = {}
+    faults: list[str] = []
+    try:
+        outline = WorkflowOutline(query.payload, query.control)
+        apply_edits(query.payload, ())
+    except (LoadError, PatchInvalid):
+        return RuleResult()  # stored by an earlier release, or with a key twice: no version can be made of it
+    others = {number: each for number, each in query.others.items() if number != query.version}
+    context = RuleContext(
+        timed, query.kind, query.workflow, query.version, outline, query.since, query.until, others,
+        query.has_callers, query, timed.check,
+    )  # fmt: skip
+    try:
+        for each in find(context.newest(attempts_looked_at_max)):
+            if fault := "another has its key" if each.key in found else rejection_reason(outline, each):
+                faults.append(f"{each.key!r}: {fault}"[:500])
+            else:
+                found[each.key] = each
+            if len(found) + len(faults) >= found_by_rule_max:
+                break
+    except _DeadlineExceeded:
+        return RuleResult(tuple(found.values()), tuple(faults), is_cut=True)
+    except _SYSTEM_ERRORS:
+        raise
+    except Exception as error:
+        return RuleResult(tuple(found.values()), (*faults, f"it has raised {error!r}"[:500]), has_raised=True)
+    return RuleResult(tuple(found.values()), tuple(faults))
+
+
+def rejection_reason(outline: WorkflowOutline, finding: RuleFinding) -> str:
+    """Why it may not be shown; "" if it may."""
+    try:
+        payload = apply_edits(outline.payload, finding.edits)
+        after = outline.with_payload(payload).plan.definition
+    except (PatchInvalid, LoadError) as error:
+        return f"its patch is refused: {error}"
+    if len(after.classification.problems) > len(outline.plan.definition.classification.problems):
+        return f"its patch is refused: {after.classification.problems[-1].message}"
+    if definition_fingerprint(payload) == definition_fingerprint(outline.payload):
+        return "its patch changes nothing"
+    promise = finding.promise
+    if not (math.isfinite(promise.before + promise.low + promise.high) and 0 <= promise.low <= promise.high):
+        return f"its promise is no range: {promise.low} to {promise.high}"
+    return ""

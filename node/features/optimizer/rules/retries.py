@@ -1,0 +1,232 @@
+"""Codes that another attempt has never cured, attempts beyond the last that ever helped, and waits that do not fit how
+long a fault lasts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from node.coordinator.prediction.proportions import Z_90, wilson
+from node.features.optimizer.outline import OutlineStep
+from node.features.optimizer.patches import set_field
+from node.features.optimizer.rules import _backoff
+from node.features.optimizer.rules._gains import estimate_gain, format_percent, format_reduction
+from node.features.optimizer.rules._retry_chains import (
+    CHAIN_ENDED_SQL,
+    CHAINS_MIN,
+    chains_of,
+    count_incidents,
+    retry_chains_sql,
+)
+from node.features.optimizer.rules.rule import RuleContext, sql_literal
+from node.features.optimizer.suggestion import RuleFinding, SetField
+from node.language.messages import RetryPolicy
+
+_ATTEMPTS_MAX: Final = 250_000
+"""It goes through them several times."""
+_RETRIES_MIN: Final = 30
+_RETRIES_FOR_AUTO: Final = 100
+_INCIDENTS_MIN: Final = 5
+"""What fails on fewer occasions may be an outage that was longer than the waits."""
+_GAIN_MIN: Final = 0.01
+_CODES_MAX: Final = 20
+_ATTEMPT_NUMBER_MAX: Final = 50
+_CODE_CHARS_MAX: Final = 200
+"""The tables cut codes off there."""
+_AMBIGUOUS_CODES: Final = {
+    "http_status": "429, 502 and 503, which pass",
+    "http_failed": "a connection that breaks, or a timeout",
+    "step_failed": "any exception",
+    "sub_workflow_failed": "any failure of the other workflow",
+    "timeout": "a service that is slow for a moment",
+    "connection_failed": "a restart of the server",
+    "unavailable": "a restart of the server",
+    "rate_limited": "a short burst",
+    "limit_exceeded": "a slot that is taken for a moment",
+    "outcome_unknown": "a worker that is lost",
+}
+"""Codes that stand for passing faults too, whatever has been seen of them."""
+
+
+def find(context: RuleContext) -> Iterator[RuleFinding]:
+    """For each step one kind of change: what is left shows after it."""
+    steps = [
+        each
+        for each in context.outline.steps.values()
+        if each.task_steps[-1] == each.id and (each.segment.effect != "wait" or len(each.task_steps) == 1)
+    ]
+    steps = [each for each in steps if each.policy.retry]
+    context = context.newest(_ATTEMPTS_MAX) if steps else context
+    retried = f"count(*) FILTER (status = 'retried') >= {CHAINS_MIN}"
+    for step in context.busiest(steps, retried):
+        assert step.policy.retry is not None
+        if step.policy.retry.max_attempts > 1:
+            yield from _find_for_step(context, step, step.policy.retry)
+
+
+def _find_for_step(context: RuleContext, step: OutlineStep, retry: RetryPolicy) -> Iterator[RuleFinding]:
+    chains = chains_of(context, step)
+    if len(chains) < CHAINS_MIN:
+        return
+    [(tasks,)] = context.tables.rows(
+        f"SELECT count(*) FROM steps WHERE {context.step_filter(step.id)} AND status <> 'retried'"  # noqa: S608
+    )
+    if _backoff.is_outage(chains, max(tasks, len(chains))):
+        found = _backoff.suggest_outage_backoff(context, step, retry, chains)
+    elif hopeless := list(_suggest_non_retryable(context, step, retry)):
+        yield from hopeless
+        return
+    else:
+        found = (
+            _backoff.suggest_longer_backoff(context, step, retry, chains)
+            or _suggest_fewer_attempts(context, step, retry)
+            or _backoff.suggest_shorter_backoff(context, step, retry, chains)
+        )
+    if found is not None:
+        yield found
+
+
+def _suggest_non_retryable(
+    context: RuleContext, step: OutlineStep, retry: RetryPolicy
+) -> Iterator[RuleFinding]:
+    result = context.query(f"""\
+{retry_chains_sql(context, step)}
+SELECT error_code, count(DISTINCT chain) AS failures, count(*) AS retries,
+  count(DISTINCT chain) FILTER (outcome = 'completed') AS cured,
+  count(DISTINCT chain) FILTER (last_code <> error_code) AS ended_with_another_code,
+  count(*) FILTER (lost) AS lost
+FROM tries WHERE status = 'retried' AND error_code IS NOT NULL AND {CHAIN_ENDED_SQL}
+GROUP BY 1 ORDER BY retries DESC, 1 LIMIT {_CODES_MAX}""")  # noqa: S608
+    for stats in result.rows:
+        code = stats["error_code"]
+        if (
+            stats["cured"]
+            or stats["lost"]
+            or stats["failures"] < CHAINS_MIN
+            or stats["retries"] < _RETRIES_MIN
+        ):
+            continue
+        if code in retry.non_retryable or code == "out_of_memory" or len(code) >= _CODE_CHARS_MAX:
+            continue  # it is not the policy that repeats it, or it cannot be named
+        condition = f"status = 'retried' AND error_code = {sql_literal(code)}"
+        is_spread = count_incidents(chains_of(context, step, condition)) >= _INCIDENTS_MIN
+        edit = _exclude_code_edit(context, step, retry, code, result.rows)
+        if edit is None or (code in _AMBIGUOUS_CODES and not is_spread):
+            continue
+        saving = (
+            f"{retry_chains_sql(context, step)} SELECT execution_id, 1 AS saved FROM tries "  # noqa: S608
+            f"QUALIFY seq > min(seq) FILTER ({condition}) OVER (PARTITION BY chain) AND step = {sql_literal(step.id)}"
+        )
+        if not (saved := estimate_gain(context, step.id, saving, "attempts")).is_at_least(_GAIN_MIN):
+            continue
+        differs = (
+            [f"`{code}` is also {_AMBIGUOUS_CODES[code]}: that is not retried either"]
+            if code in _AMBIGUOUS_CODES
+            else []
+        )
+        if stats["ended_with_another_code"]:
+            differs.append(
+                f"{stats['ended_with_another_code']:,} ended with another code, and would end with this"
+            )
+        if edit.step != step.id:
+            differs.append("codes that have not been seen yet are not retried either")
+        yield context.make_finding(
+            f"code:{step.id}:{code}",
+            f"{step.id}: do not retry `{code}`",
+            [edit],
+            saved.to_prediction(
+                "attempts", step.id, format_reduction(saved.per_affected, saved.per_affected, "attempts")
+            ),
+            result.evidence(f"{stats['retries']:,} retries, 0 cured", stats["retries"]),
+            steps=(step.id,),
+            doubt=next(iter(differs), "") or _weak_evidence_reason(stats["retries"], is_spread=is_spread),
+            assumes=(_no_recovery_assumption(stats["failures"]),),
+            could_differ=tuple(differs),
+        )
+
+
+def _exclude_code_edit(
+    context: RuleContext, step: OutlineStep, retry: RetryPolicy, code: str, stats: list[dict[str, Any]]
+) -> SetField | None:
+    """A guard can only name what is worth it, by parts of codes and of texts."""
+    guard = context.outline.guard_of(step, "retry")
+    if guard is None:
+        return set_field(step.id, "policy.retry.non_retryable", [*retry.non_retryable, code])
+    recovered = sorted(each["error_code"] for each in stats if each["cured"])
+    retry_on = [part for part in retry.retry_on or recovered if part not in code]
+    if len(stats) >= _CODES_MAX or retry_on == list(retry.retry_on) != []:
+        return None  # there may be more that were cured; or it is retried for its text
+    if not all(any(part in each for part in retry_on) for each in recovered):
+        return None
+    if not retry_on:
+        return set_field(guard.id, "data.max_attempts", 1)
+    return set_field(guard.id, "data.retry_on_errors", retry_on)
+
+
+def _suggest_fewer_attempts(
+    context: RuleContext, step: OutlineStep, retry: RetryPolicy
+) -> RuleFinding | None:
+    result = context.query(f"""\
+{retry_chains_sql(context, step)}
+SELECT least(attempt, {_ATTEMPT_NUMBER_MAX}) AS attempt, count(*) AS made,
+  count(*) FILTER (status = 'completed') AS cured,
+  count(*) FILTER (error_code <> last_code) AS ended_with_another_code
+FROM tries WHERE attempt > 1 AND {CHAIN_ENDED_SQL} GROUP BY 1 ORDER BY 1""")  # noqa: S608
+    helped = [each for each in result.rows if each["cured"]]
+    if not helped or helped[-1]["attempt"] == _ATTEMPT_NUMBER_MAX:
+        return None
+    last = helped[-1]["attempt"]
+    max_attempts = last + (helped[-1]["cured"] < 5)  # where cures thin out, the next may come a little later
+    beyond = [each["made"] for each in result.rows if each["attempt"] > max_attempts]
+    if (
+        max_attempts >= retry.max_attempts
+        or not beyond
+        or beyond[0] < CHAINS_MIN
+        or sum(beyond) < _RETRIES_MIN
+    ):
+        return None
+    earlier = [each for each in result.rows if each["attempt"] <= last]
+    usual = sum(each["cured"] for each in earlier) / sum(each["made"] for each in earlier)
+    if wilson(0, sum(beyond), Z_90)[1] > usual / 2:
+        return None  # none in so few is no surprise
+    if count_incidents(chains_of(context, step, f"attempt > {max_attempts}")) < _INCIDENTS_MIN:
+        return None
+    saving = (
+        "SELECT execution_id, 1 AS saved FROM steps WHERE "
+        f"{context.step_filter(step.id)} AND attempt > {max_attempts}"
+    )  # noqa: S608
+    if not (saved := estimate_gain(context, step.id, saving, "attempts")).is_at_least(_GAIN_MIN):
+        return None
+    others = sum(each["ended_with_another_code"] for each in result.rows if each["attempt"] == max_attempts)
+    differs = (f"{others:,} would end with another code than they did",) if others else ()
+    guard = context.outline.guard_of(step, "retry")
+    field = (step.id, "policy.retry.max_attempts") if guard is None else (guard.id, "data.max_attempts")
+    return context.make_finding(
+        f"attempts:{step.id}",
+        f"{step.id}: max_attempts {retry.max_attempts} -> {max_attempts}",
+        [set_field(*field, max_attempts)],
+        saved.to_prediction(
+            "attempts", step.id, format_reduction(saved.per_affected, saved.per_affected, "attempts")
+        ),
+        result.evidence(f"{sum(beyond):,} retries after attempt {max_attempts}, 0 cured", sum(beyond)),
+        steps=(step.id,),
+        doubt=next(iter(differs), "") or _weak_evidence_reason(sum(beyond), is_spread=True),
+        assumes=(
+            _no_recovery_assumption(beyond[0]),
+            "no outage comes that only the later attempts would outlast",
+        ),
+        could_differ=differs,
+    )
+
+
+def _weak_evidence_reason(retries: int, *, is_spread: bool) -> str:
+    if retries < _RETRIES_FOR_AUTO:
+        return "few retries have been seen"
+    return "" if is_spread else "it has failed on few occasions, which may have been outages"
+
+
+def _no_recovery_assumption(failures: int) -> str:
+    return (
+        "what was never cured will not be: "
+        f"under {format_percent(wilson(0, failures, Z_90)[1])} of such failures are"
+    )

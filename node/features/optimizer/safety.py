@@ -1,0 +1,247 @@
+"""Which edits `auto` may take: those that cannot change a result. The definition alone decides, and where it leaves a
+doubt, a person does.
+
+A result is how an execution ends, its output, and its writes in their order. Which of two failures that happen side by
+side is named is none: that is a race before and after. What is left to the evidence is that nothing will complete later
+than the timeout, nothing be cured by an attempt that is taken away, and no service refuse the load.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.features.optimizer.effective_timeout import effective_timeout
+from node.features.optimizer.outline import OutlineStep, WorkflowOutline
+from node.features.optimizer.patches import PatchInvalid, apply_edits
+from node.features.optimizer.suggestion import DefinitionEdit, SetField
+from node.language.definition import LoadError
+from node.language.messages import Concurrency, RetryPolicy
+from node.language.policies.policy import required_labels
+
+_SAFE_POLICY_FIELDS: Final = frozenset({"timeout_s", "retry", "hedge", "concurrency", "resources", "labels"})
+_SAFE_DATA_FIELDS: Final = frozenset({("http", "timeout"), ("for_each", "max_concurrency")})
+_PASSIVE_WAIT_TYPES: Final = frozenset({"for_each", "while_loop", "delay", "rate_limiter", "throttle"})
+_EXTERNAL_INPUT_TYPES: Final = frozenset({"wait_signal", "approval"})
+
+
+def manual_review_reason(
+    outline: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_called: bool = False
+) -> str:
+    """Why, as a clause; "" where `auto` may take them. `is_called`: another workflow starts this one."""
+    return next(_reasons(outline, edits, is_called=is_called), "")
+
+
+def _reasons(before: WorkflowOutline, edits: Sequence[DefinitionEdit], *, is_called: bool) -> Iterator[str]:
+    fields = [edit for edit in edits if isinstance(edit, SetField)]
+    if len(fields) < len(edits):
+        yield "it changes which steps there are, or their order"
+    try:
+        after = before.with_payload(apply_edits(before.payload, edits))
+    except (PatchInvalid, LoadError):
+        yield "it does not fit the definition"
+        return
+    for edit in fields:
+        yield from _field_risks(before, edit)
+    edited = dict.fromkeys(edit.step for edit in fields)
+    for id in edited:
+        if id:
+            yield from _step_risks(before, before.steps[id], after.steps[id])
+        else:
+            yield from _workflow_risks(before, after)
+    for step in before.steps.values():
+        now = after.steps[step.id]
+        if step.id not in edited and step.task_steps != now.task_steps and step.policy != now.policy:
+            yield f"`{step.id}` would go to a worker under another policy"
+        if step.policy.concurrency is not None and step.policy.concurrency.on_full != "queue":
+            yield f"`{step.id}` refuses or cancels when it is full, and other times decide whom"
+    if (limit := before.plan.definition.limits.concurrency) is not None and limit.on_full != "queue":
+        yield "the workflow refuses or cancels executions when it is full, and other times decide which"
+    if is_called:
+        yield "another workflow starts this one, and may catch its failure or write beside it"
+
+
+def _field_risks(outline: WorkflowOutline, edit: SetField) -> Iterator[str]:
+    top, name = (*edit.path, "")[:2]
+    if not edit.step:
+        is_known = (top, name) == ("policy", "concurrency")
+    elif top == "policy":
+        is_known = name in _SAFE_POLICY_FIELDS
+    else:
+        step = outline.steps[edit.step]
+        if outline.level > 1 and step.type == "timeout":
+            yield f"`{step.id}` is a guard, whose result shows its timeout"
+        if outline.level > 1 and step.type == "retry":
+            yield f"`{step.id}` is a guard, which takes failures"
+        is_known = top == "data" and outline.level > 1 and (step.type, name) in _SAFE_DATA_FIELDS
+    if not is_known:
+        yield f"it changes `{'.'.join(edit.path)}`, which may decide a result"
+
+
+def _workflow_risks(before: WorkflowOutline, after: WorkflowOutline) -> Iterator[str]:
+    old, new = (each.plan.definition.limits.concurrency for each in (before, after))
+    yield from _concurrency_risks(before, old, new)
+    yield from _load_risks(before, list(before.steps.values()))
+
+
+def _step_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) -> Iterator[str]:
+    for each in (old, *map(outline.steps.__getitem__, old.loops)):
+        yield from _failure_risks(each)
+    if outline.level > 1 and old.segment.shared_state:
+        yield f"`{old.id}` uses the state that steps share"
+    was, now = old.policy, new.policy
+    if (
+        effective_timeout(old, outline.level) != effective_timeout(new, outline.level)
+        or was.timeout_s != now.timeout_s
+    ):
+        yield from _timeout_risks(outline, old, new)
+    elif old.data.get("timeout") != new.data.get("timeout"):
+        yield f"it is not known which timeout of `{old.id}` is in force"
+    if was.retry != now.retry:
+        yield from _retry_risks(old, was.retry or RetryPolicy(), now.retry or RetryPolicy())
+    if was.resources != now.resources:
+        yield from _resource_risks(old, new)
+    if required_labels(was.labels) != required_labels(now.labels):
+        yield f"other nodes would be allowed to run `{old.id}`"
+    if was.schedule_to_start_s is not None:
+        yield f"`{old.id}` fails when it waits too long for a worker"
+    if was.concurrency != now.concurrency:
+        yield from _concurrency_risks(outline, was.concurrency, now.concurrency)
+        yield from _load_risks(outline, [old, *outline.body_of(old.id)])
+    if old.type == "for_each":
+        if any(type(each.data.get("max_concurrency", 1)) is not int for each in (old, new)):
+            yield f"how many items `{old.id}` takes at once is computed"
+        yield from _load_risks(outline, outline.body_of(old.id))
+    elif old.effect == "wait":
+        yield f"`{old.id}` waits for something outside"
+    yield from _timing_risks(outline, old)
+
+
+def _failure_risks(step: OutlineStep) -> Iterator[str]:
+    """Of a step that is edited, or runs under another load, and of the loops around it."""
+    if step.segment.error_edges or step.guards:
+        yield f"a failure of `{step.id}` is caught, and would choose another way"
+    if step.policy.on_exhausted != "fail":
+        yield f"a failure of `{step.id}` waits for a person to decide"
+    if step.segment.body is None or step.task_steps[0] != step.id:
+        return
+    if step.type == "approval":
+        yield f"the reminders of `{step.id}` run beside its question"
+    if step.data.get("tolerated_failures"):
+        yield f"`{step.id}` tolerates failures of its items"
+    if step.policy.retry is not None or step.policy.timeout_s is not None:
+        yield f"`{step.id}` is bounded in time or tried again as a whole"
+
+
+def _timeout_risks(outline: WorkflowOutline, old: OutlineStep, new: OutlineStep) -> Iterator[str]:
+    was, now = effective_timeout(old, outline.level), effective_timeout(new, outline.level)
+    if _writes(old):
+        yield f"`{old.id}` writes, and a timeout could end that under way"
+    if was is None or now is None:
+        yield f"the timeout of `{old.id}` is computed"
+    elif now.seconds > was.seconds or (old.policy.timeout_s is not None and new.policy.timeout_s is None):
+        yield f"with more time `{old.id}` could complete where it fails"
+    elif now.code != was.code:
+        yield f"a late `{old.id}` would fail with `{now.code}`, not `{was.code}`"
+    elif not now.seconds:
+        yield f"`{old.id}` would have no time at all"
+    elif outline.level == 1 and old.policy.retry is not None:
+        yield f"`{old.id}` could be tried again where the time of the execution runs out"
+
+
+def _retry_risks(step: OutlineStep, was: RetryPolicy, now: RetryPolicy) -> Iterator[str]:
+    if _writes(step):
+        yield f"`{step.id}` writes, and would do so another number of times"
+    if now.max_attempts > was.max_attempts or not set(now.non_retryable) >= set(was.non_retryable):
+        yield f"with more attempts `{step.id}` could complete where it fails"
+    if replace(now, max_attempts=was.max_attempts, non_retryable=was.non_retryable) != was:
+        yield f"the waits decide whether `{step.id}` outlasts a fault"
+
+
+def _resource_risks(old: OutlineStep, new: OutlineStep) -> Iterator[str]:
+    was, now = old.policy.resources, new.policy.resources
+    if was is None or now is None or was.size.counts != now.size.counts:
+        yield f"`{old.id}` would run under other limits"
+    elif now.memory_max != was.memory_max:
+        yield f"the memory that `{old.id}` may have at most decides whether it completes"
+    elif now.size.memory != was.size.memory and _writes(old):
+        yield f"`{old.id}` writes, and is not run again when its memory runs out"
+    elif now.size.millicpu != was.size.millicpu and old.policy.timeout_s is not None:
+        yield f"the processors of `{old.id}` decide whether it ends within its timeout"
+
+
+def _concurrency_risks(
+    outline: WorkflowOutline, was: Concurrency | None, now: Concurrency | None
+) -> Iterator[str]:
+    if was is None or now is None or replace(now, max=was.max) != was:
+        yield "it changes more of `concurrency` than how many run at once"
+    elif was.max == 1:
+        yield "one at a time may be meant as a lock"
+    elif was.key is not None:
+        yield "the limit has a key, and may be shared with other steps and workflows"
+    for step in filter(_writes, outline.steps.values()):
+        yield f"`{step.id}` writes, and executions would get there in another order"
+
+
+def _load_risks(outline: WorkflowOutline, steps: Sequence[OutlineStep]) -> Iterator[str]:
+    """More or fewer of these run at once."""
+    for step in steps:
+        if _writes(step):
+            yield f"`{step.id}` writes, and would do so in another order"
+        if step.effect == "wait" and step.type not in _PASSIVE_WAIT_TYPES:
+            yield f"what `{step.id}` gets depends on when it is its turn"
+        if outline.level > 1 and step.segment.shared_state:
+            yield f"`{step.id}` uses the state that steps share"
+        yield from _failure_risks(step)
+    for step in outline.steps.values():
+        if step.policy.schedule_to_start_s is not None:
+            yield f"`{step.id}` fails when it waits too long for a worker"
+
+
+def _timing_risks(outline: WorkflowOutline, step: OutlineStep) -> Iterator[str]:
+    """It ends sooner or later than it did, well or not, and a failure stops all that runs beside it."""
+    if step.loops:
+        for each in outline.body_of(step.loops[0]):
+            if _writes(each) or each.type in _EXTERNAL_INPUT_TYPES:
+                yield f"the items of `{step.loops[0]}` would get to `{each.id}` in another order"
+    root = outline.steps[step.loops[0]] if step.loops else step
+    earlier, later = (
+        _reachable_segments(outline, root.segment.index, upstream=upstream) for upstream in (True, False)
+    )
+    tops = {id: outline.steps[each.loops[0] if each.loops else id] for id, each in outline.steps.items()}
+    has_neighbours = not {top.segment.index for top in tops.values()} <= earlier | later
+    for each in outline.steps.values():
+        at = tops[each.id].segment.index
+        if at in earlier and at != root.segment.index:
+            continue
+        if has_neighbours and _writes(each):
+            yield f"`{each.id}` writes while branches run side by side, and could come sooner, later or not at all"
+        if (
+            each.type in _EXTERNAL_INPUT_TYPES
+            and (each.data.get("timeout") or each.policy.timeout_s) is not None
+        ):
+            yield f"the timeout of `{each.id}` would run out at another time"
+
+
+def _reachable_segments(outline: WorkflowOutline, start: int, *, upstream: bool) -> set[int]:
+    """The segments that have to end before this one, or that wait for it; with itself."""
+    plan, seen, stack = outline.plan, {start}, [start]
+    while stack:
+        segment = plan.segments[stack.pop()]
+        for index in segment.edges_in if upstream else segment.edges_out:
+            edge = plan.edges[index]
+            if (other := edge.source_segment if upstream else edge.target_segment) not in seen:
+                seen.add(other)
+                stack.append(other)
+    return seen
+
+
+def _writes(step: OutlineStep) -> bool:
+    """Or has another execution do so, or asks people."""
+    if step.effect == "wait":
+        return step.type in ("sub_workflow", "approval") or (
+            step.type == "cache" and step.data.get("cache_op") != "get"
+        )
+    return step.effect == "write"

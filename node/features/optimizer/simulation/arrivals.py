@@ -1,0 +1,33 @@
+"""More arrivals than were recorded, or fewer, at the same times of day and in the same bursts."""
+
+from __future__ import annotations
+
+import math
+import random
+import statistics
+from collections.abc import Sequence
+from itertools import accumulate, pairwise
+from typing import Final
+
+_CHUNK_SIZE: Final = 256
+
+
+def scale_arrivals(times: Sequence[float], rate: float) -> list[tuple[float, int]]:
+    """(when, which of the recorded ones), in order. A copy of some arrivals in a row begins in their midst and goes
+    round: it fills the same stretch of time with the same bursts, and is independent of them from moment to moment."""
+    rng = random.Random(2)  # noqa: S311
+    copies = math.ceil(rate)
+    found = []
+    for copy in range(copies):
+        fraction = min(rate - copy, 1.0)
+        for first in range(0, len(times), _CHUNK_SIZE):
+            chunk = list(times[first : first + _CHUNK_SIZE])
+            indexes = list(range(first, first + len(chunk)))
+            if copy and len(chunk) > 1:
+                gaps = [later - at for at, later in pairwise(chunk)]
+                rotation = len(gaps) * copy // copies
+                gaps, indexes = gaps[rotation:] + gaps[:rotation], indexes[rotation:] + indexes[:rotation]
+                chunk = list(accumulate(gaps, initial=chunk[0] + statistics.median(gaps) * copy / copies))
+            count = round(fraction * (first + len(chunk))) - round(fraction * first)
+            found += rng.sample(list(zip(chunk, indexes, strict=True)), count)
+    return sorted(found)

@@ -1,0 +1,58 @@
+"""What a replay needs of the leader: the members, and the plan that a version was given."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from node.cluster.rpc.queries import Query
+from node.coordinator.leader.versions.registry import find_registered
+from node.features.optimizer.simulation.messages import SimulationMember
+from node.tenants import own_tenant
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+    from node.coordinator.state.state import State
+
+
+class SimulationInputs(Struct, frozen=True):
+    """`control`: a ControlPlan, encoded; empty where the version is not kept."""
+
+    nodes: tuple[SimulationMember, ...]
+    control: Plain
+
+
+class GetSimulationInputs(Query[SimulationInputs], frozen=True, tag=1):
+    """Raises NotFound."""
+
+    method = "engine.what_if"
+    asked_by = "any node"
+    workflow_id: str
+    version: int
+
+    async def execute(self, leader: Coordinator) -> SimulationInputs:
+        leader.authorizer.check_workflow(self.workflow_id)
+        state = leader.state
+        version = find_registered(state, own_tenant(), self.workflow_id).find_version(self.version)
+        control = b"" if version is None else msgspec.msgpack.encode(state.definitions[version.plan].plan)
+        return SimulationInputs(nodes_of(state), control)
+
+
+def nodes_of(state: State) -> tuple[SimulationMember, ...]:
+    """All members that have slots."""
+    return tuple(
+        SimulationMember(
+            member.id,
+            member.slots,
+            None if member.queues is None else tuple(member.queues),
+            member.labels,
+            member.offer,
+            member.joined_at,
+            member.up and not member.draining and member.paused is None,
+        )
+        for _, member in sorted(state.membership.members.items())
+        if member.slots
+    )

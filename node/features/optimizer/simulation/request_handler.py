@@ -1,0 +1,55 @@
+"""A what-if for a caller, on any node."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from node.analytics_query import AnalyticsResult, TenantScope
+from node.api.server import Call
+from node.api.shared.analytics import AnalyticsQueryService, query_analytics
+from node.caller import acting_as
+from node.features.optimizer.simulation.analytics_queries import (
+    ReadBackgroundWork,
+    SimulateScenario,
+    attempt_budget,
+)
+from node.features.optimizer.simulation.background_work import ReplaySelection
+from node.features.optimizer.simulation.messages import (
+    SimulationResult,
+    WhatIfScenario,
+    replayed_executions_max,
+)
+from node.features.optimizer.simulation.queries import GetSimulationInputs
+from node.language.messages import ControlPlan
+
+
+async def run_simulation(
+    call: Call,
+    workflow: str,
+    version: int,
+    payload: bytes,
+    since: float,
+    until: float,
+    scenario: WhatIfScenario,
+) -> AnalyticsResult[SimulationResult]:
+    """The workflow's own rows are read with the caller's rights. The other work has had the same workers whoever may
+    see it, so the node reads that as itself: without names, and the outcome tells nothing of it but the waits that it
+    causes. Raises what `asked` does, NotFound and RequestInvalid."""
+    scenario.check()
+    inputs = await call.node.call_leader(GetSimulationInputs(workflow, version))
+    attempts_max = attempt_budget(scenario, inputs.nodes)
+    selection = ReplaySelection(
+        workflow, version, since, until, replayed_executions_max, attempts_max, call.caller.tenant
+    )
+    with acting_as(None):
+        background = await call.node.service(AnalyticsQueryService).run_query(
+            ReadBackgroundWork(selection), TenantScope(None)
+        )
+    control = msgspec.msgpack.decode(inputs.control, type=ControlPlan) if inputs.control else None
+    query = SimulateScenario(
+        workflow, version, payload, since, until, scenario, inputs.nodes, control, background.value
+    )
+    response = await query_analytics(call, query)
+    gaps = response.freshness.gaps or background.freshness.gaps  # Different voters may have answered.
+    return AnalyticsResult(response.value, replace(response.freshness, gaps=gaps))

@@ -1,0 +1,69 @@
+"""Whether this node has a processor to spare, for work that nobody waits for."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from node import clocks
+from node.worker.resource_limits.machine import (
+    SELF,
+    VERSION_2,
+    available_millicpu,
+    find_cgroup,
+    read_text_or_empty,
+)
+
+SPARE_CPUS_MIN: Final = 0.5
+"""Of a processor, that nobody has used."""
+_SAMPLE_INTERVAL_S: Final = 0.25
+
+
+class CpuSample(NamedTuple):
+    """Seconds so far: that the processors of this process were idle, and that its control group has used."""
+
+    at: float
+    idle_s: float
+    used_s: float
+
+
+def spare_between(one: CpuSample, other: CpuSample, quota: float) -> float:
+    """In processors: a container may be at its quota on an idle machine."""
+    passed_s = max(other.at - one.at, 1e-3)
+    return min((other.idle_s - one.idle_s) / passed_s, quota - (other.used_s - one.used_s) / passed_s)
+
+
+async def cpu_is_available() -> bool:
+    """Watches for a moment."""
+    if (first := await asyncio.to_thread(_sample)) is None:
+        return os.getloadavg()[0] <= (os.cpu_count() or 1) - SPARE_CPUS_MIN
+    await asyncio.sleep(_SAMPLE_INTERVAL_S)
+    second = await asyncio.to_thread(_sample) or first
+    quota = await asyncio.to_thread(available_millicpu) / 1000
+    return spare_between(first, second, quota) >= min(SPARE_CPUS_MIN, quota / 2)
+
+
+def _sample() -> CpuSample | None:
+    """None: this is not Linux."""
+    lines = [
+        line.split() for line in read_text_or_empty(Path("/proc/stat")).splitlines() if line.startswith("cpu")
+    ]
+    if not lines:
+        return None
+    own = {f"cpu{each}" for each in os.sched_getaffinity(0)}
+    # Idle is what is not known to be busy: some sandboxes count nothing, or number the processors otherwise.
+    busy = sum(int(each) for line in lines if line[0] in own for each in (*line[1:4], *line[6:9]))
+    now = clocks.awake()
+    return CpuSample(now, len(own) * now - busy / os.sysconf("SC_CLK_TCK"), _cgroup_used_s())
+
+
+def _cgroup_used_s() -> float:
+    if (cgroup := find_cgroup(VERSION_2, SELF)) is not None:
+        words = read_text_or_empty(cgroup.folder / "cpu.stat").split()
+        if words[:1] == ["usage_usec"]:
+            return int(words[1]) / 1e6
+    cgroup = find_cgroup("cpuacct", SELF)
+    used = "" if cgroup is None else read_text_or_empty(cgroup.folder / "cpuacct.usage")
+    return int(used) / 1e9 if used.isdigit() else 0.0

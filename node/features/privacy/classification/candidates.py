@@ -1,0 +1,243 @@
+"""Executions from before the marks, on the side of the leader: it finds them, and takes their new records.
+
+History is read in the order of acceptance, all of it: only its record tells whose child or fork an execution is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from hashlib import sha256
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.caller import acting_as
+from node.coordinator.engine import DRAFT_SUFFIX, INLINE_SUFFIX
+from node.coordinator.state.privacy.key_rows import KeyRow
+from node.coordinator.state.state import Execution, decode_execution, encode_execution
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, NotFound, Unavailable
+from node.features.privacy.classification.data_flow import DataFlowAnalyzer
+from node.features.privacy.classification.recipes import ReencryptionRecipe, build_recipe
+from node.features.privacy.classification.records import inputs_of
+from node.features.privacy.classification.state import ReencryptExecution
+from node.values.classified_format import ROW_BYTES, key_scopes_in, merge_classes
+from node.values.classified_inputs import classes_of_input
+from node.values.fields import Plain
+from node.values.references import REFERENCE_MARKER
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+page_executions_max: Final = 200
+record_bytes_max: Final = 16 * 1024 * 1024
+"""Of one that is resealed, beside its payloads: it travels in one frame, and grows."""
+listed_ids_max: Final = 20
+"""Executions that an answer names, of each kind."""
+_READ_ROWS_MAX: Final = 5000
+_READ_BYTES_MAX: Final = 4 * 1024 * 1024
+_SLICE: Final = 200  # executions in one turn of the loop
+_ANCESTOR_DEPTH_MAX: Final = 100  # parents and origins, one above the other
+_FLUSH_WAIT_S: Final = 5.0
+_GENERATED_ID: Final = re.compile(r"[0-9a-f]{26}")
+
+
+class ReencryptionCandidate(Struct, frozen=True, array_like=True):
+    """An execution, for the node that seals it."""
+
+    id: str
+    record: Plain  # b"": it is too big
+    rows: Plain  # encoded, by id: those that it names, or the one with its id
+    items: list[Plain]  # ids of the rows that its items have
+    workflow: str  # whose marks count
+    above: str  # its origin or parent, if that is to be resealed too
+
+    def __repr__(self) -> str:
+        return f"Older({self.id})"
+
+
+class ReencryptionCandidatePage(Struct, frozen=True, array_like=True):
+    """`after`: where the next one begins; None: nothing follows. The first one tells of those that are live."""
+
+    found: dict[int, ReencryptionCandidate]  # by number
+    after: int | None
+    now: float
+    live: int = 0
+    live_ids: list[str] = []
+
+
+async def history_after(leader: Coordinator, after: int) -> list[tuple[int, bytes]]:
+    """(number, record) of the next ended executions; from the beginning, after a flush. Raises Unavailable."""
+    if not leader.history_complete:
+        raise Unavailable("the leader is still copying the history from another voter; try again later")
+    if not after:
+        await leader.replica.wait_durable(_FLUSH_WAIT_S)
+    return await leader.stores.read_history(
+        lambda history: history.records_after(after, rows_max=_READ_ROWS_MAX, bytes_max=_READ_BYTES_MAX)
+    )
+
+
+def lacks_step_classes(recipe: ReencryptionRecipe, row: KeyRow) -> bool:
+    """Have steps more classes today than the runners of this row's execution knew?"""
+    if set(merge_classes(*recipe.marks.steps.values())).difference(row.classes, row.erased):
+        return True  # a row names from its start what steps bring in
+    return any(not set(classes) <= set(row.steps.get(id, ())) for id, classes in recipe.beside.items())
+
+
+class ReencryptionCandidateFinder:
+    """The executions of a workflow, with their sub-workflows and forks. For one question."""
+
+    def __init__(self, leader: Coordinator, tenant: str, workflow: str) -> None:
+        self._leader = leader
+        self._tenant = tenant
+        self._workflow = workflow
+        self._analyzer = DataFlowAnalyzer(leader, tenant)
+        versions = found.versions if (found := self._analyzer.registered(workflow)) is not None else ()
+        self._plans = {plan for version in versions for plan in (version.plan, *version.earlier_plans)}
+        self._members: dict[str, bool] = {}
+        self._recipes: dict[bytes, ReencryptionRecipe] = {}
+
+    async def page(self, after: int) -> ReencryptionCandidatePage:
+        """Raises NotFound, Conflict for a workflow without marks."""
+        live = [] if after else await self._live_candidates()
+        rows, found, size = await history_after(self._leader, after), dict[int, ReencryptionCandidate](), 0
+        for index, (number, record) in enumerate(rows):
+            x, after = decode_execution(record), number
+            if await self._includes(x):
+                found[number] = await self._candidate(self._newest(x))
+                size += 32 * len(found[number].items)
+            if len(found) >= page_executions_max or size > _READ_BYTES_MAX:
+                break
+            if index % _SLICE == 0:
+                await asyncio.sleep(0)
+        return ReencryptionCandidatePage(
+            found, after if rows else None, self._leader.cluster_clock.now(), len(live), live[:listed_ids_max]
+        )
+
+    async def find(self, id: str) -> ReencryptionCandidate | None:
+        """None: it is not kept any more."""
+        x = await self._execution(id)
+        return await self._candidate(x) if x is not None and await self._includes(x) else None
+
+    async def _live_candidates(self) -> list[str]:
+        """The live ones that lack marks."""
+        registered = self._analyzer.registered(self._workflow)
+        if (self._tenant, self._workflow) not in self._leader.state.marks:
+            if registered is None:
+                raise NotFound(f"no workflow {self._workflow!r} is registered, and no marks are kept for one")
+            recipe = await self._recipe(registered.current.plan)
+            if not (recipe.classes or recipe.marks.subjects):
+                raise Conflict(
+                    f"nothing is marked in the workflow {self._workflow}: register it with `class` and `subject`, or "
+                    "use `thaiyyal-node data mark`"
+                )
+        found = []
+        for index, x in enumerate(list(self._leader.state.executions.values())):
+            if await self._includes(x) and await self._lacks_classification(x):
+                found.append(x.id)
+            if index % _SLICE == 0:
+                await asyncio.sleep(0)
+        return found
+
+    async def _lacks_classification(self, x: Execution) -> bool:
+        row = self._leader.state.key_rows.get(x.key_rows[0]) if x.key_rows else None
+        if row is None or not self._is_own(x):
+            return row is None
+        recipe = await self._recipe(x.plan)
+        for name, value in inputs_of(x):
+            has = (
+                row.classes
+                if REFERENCE_MARKER in value
+                else merge_classes(*[lock.classes for lock in key_scopes_in(value)])
+            )
+            if not set(classes_of_input(recipe.marks, name)) <= set(has):
+                return True
+        return (
+            recipe.takes_back
+            or lacks_step_classes(recipe, row)
+            or bool(recipe.marks.subjects and not row.subjects)
+        )
+
+    async def _recipe(self, plan: bytes) -> ReencryptionRecipe:
+        if plan not in self._recipes:
+            self._recipes[plan] = await build_recipe(self._analyzer, self._workflow, plan, {})
+        return self._recipes[plan]
+
+    def _is_own(self, x: Execution) -> bool:
+        """The original's route for a saved workflow has sent it along, under whatever id its file has."""
+        return _base_workflow_id(x) == self._workflow or (
+            x.workflow_version is None and x.plan in self._plans
+        )
+
+    async def _includes(self, x: Execution, depth: int = 0) -> bool:
+        return x.tenant == self._tenant and (self._is_own(x) or bool(await self._included_ancestor(x, depth)))
+
+    async def _included_ancestor(self, x: Execution, depth: int = 0) -> str:
+        id = x.origin or (x.parent.id if x.parent is not None else "")
+        if id and id not in self._members and depth < _ANCESTOR_DEPTH_MAX:
+            ancestor = await self._execution(id)
+            self._members[id] = ancestor is not None and await self._includes(ancestor, depth + 1)
+        return id if self._members.get(id) else ""
+
+    async def _execution(self, id: str) -> Execution | None:
+        try:
+            with acting_as(None):
+                return await self._leader.execution(id)
+        except NotFound:
+            return None
+
+    def _newest(self, x: Execution) -> Execution:
+        ended = self._leader.stores.ended_in_memory(x.id)
+        return self._leader.state.executions.get(x.id) or (x if ended is None else ended.execution)
+
+    async def _candidate(self, x: Execution) -> ReencryptionCandidate:
+        ancestor, keys, record = (
+            await self._included_ancestor(x),
+            self._leader.state.key_rows,
+            encode_execution(x),
+        )
+        rows = {id: row for id in x.key_rows or [row_id_of(x)] if (row := keys.get(id)) is not None}
+        return ReencryptionCandidate(
+            x.id,
+            record if len(record) <= record_bytes_max else b"",
+            encode(rows),
+            [id for id, _ in keys.items(x.key_rows[0])] if x.key_rows else [],
+            self._workflow if self._is_own(x) else _base_workflow_id(x),
+            ancestor,
+        )
+
+
+def row_id_of(x: Execution) -> bytes:
+    """Of the row that it has, or gets."""
+    if x.key_rows:
+        return x.key_rows[0]
+    return (
+        bytes.fromhex(x.id) if _GENERATED_ID.fullmatch(x.id) else sha256(x.id.encode()).digest()[:ROW_BYTES]
+    )
+
+
+def _base_workflow_id(x: Execution) -> str:
+    return x.workflow_id.removesuffix(INLINE_SUFFIX).removesuffix(DRAFT_SUFFIX)
+
+
+async def replace_record(
+    leader: Coordinator, tenant: str, before: bytes, command: ReencryptExecution
+) -> None:
+    """`before`: the SHA-256 of the record that was sealed. Raises Conflict when that is not the last one any more."""
+    new = decode_execution(command.record)
+    with acting_as(None), leader._operations.holding_record(new.id):
+        await leader.read_barrier()
+        x, plan = await leader.live_or_ended(new.id)
+        is_last = sha256(encode_execution(x)).digest() == before
+        if not is_last and replace(x, payloads=new.payloads) == new:
+            return  # an earlier leader has taken it; with the last record only its rows change
+        is_same = (x.number, x.plan, x.status, x.tenant) == (new.number, new.plan, new.status, new.tenant)
+        if not is_same or x.tenant != tenant or not is_last:
+            raise Conflict(f"execution {x.id} has changed meanwhile")
+        if all(pin in leader.state.packages for pin in plan.packages):
+            await leader._operations._propose(command, x, plan, len(encode(command)))
+        else:  # the state takes no definition that cannot run
+            command = replace(command, definition=(await leader.fetch_plan(x.plan), encode(plan)))
+            await leader.propose(command, size=len(encode(command)))

@@ -1,0 +1,63 @@
+"""The payloads that resealed executions had before. Equal values are one payload, and nothing counts the ended
+executions that name it: so the leader searches the history before it drops one."""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.coordinator.state.resources.payloads import DROPPED_PER_COMMAND_MAX
+from node.features.privacy.classification.candidates import history_after
+from node.features.privacy.classification.state import (
+    REPLACED_PAYLOADS,
+    DropReplacedPayloads,
+    RetainReplacedPayloads,
+)
+from node.values.references import HASH_BYTES, REFERENCE_MARKER
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_REFERENCE: Final = re.compile(re.escape(REFERENCE_MARKER) + b"(?=(.{%d}))" % HASH_BYTES, re.DOTALL)
+
+
+class PayloadCleanupProgress(Struct, frozen=True, array_like=True):
+    """How far a search is. `after` None: it is over; `staying`: payloads that this piece has found to be needed."""
+
+    began: float
+    after: int | None
+    staying: int = 0
+
+
+async def advance_payload_cleanup(
+    leader: Coordinator, tenant: str, started_at: float, after: int
+) -> PayloadCleanupProgress:
+    """The next piece; `after` 0 begins one. Raises Unavailable, and what proposing does."""
+    await leader.read_barrier()
+    started_at = min(started_at, leader.cluster_clock.now()) if after else leader.cluster_clock.now()
+    if not _replaced_before(leader, tenant, started_at, 1):
+        return PayloadCleanupProgress(started_at, None)
+    if rows := await history_after(leader, after):
+        named = {name for _, record in rows for name in _REFERENCE.findall(record)}
+        needed = sorted(name for name in named if (tenant, name) in REPLACED_PAYLOADS.of(leader.state))
+        if needed:
+            await leader.propose(
+                RetainReplacedPayloads(tenant, started_at, needed), size=HASH_BYTES * len(needed)
+            )
+        return PayloadCleanupProgress(started_at, rows[-1][0], len(needed))
+    names = _replaced_before(leader, tenant, started_at, DROPPED_PER_COMMAND_MAX)
+    return PayloadCleanupProgress(
+        started_at,
+        after,
+        await leader.propose(DropReplacedPayloads(tenant, started_at, names), size=HASH_BYTES * len(names)),
+    )
+
+
+def _replaced_before(leader: Coordinator, tenant: str, started_at: float, count: int) -> list[bytes]:
+    rows = REPLACED_PAYLOADS.of(leader.state).items()
+    return list(
+        islice((name for (owner, name), since in rows if owner == tenant and since <= started_at), count)
+    )

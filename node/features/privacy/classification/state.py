@@ -1,0 +1,189 @@
+"""Commands that change kept marks, whose table is the coordinator's, and that seal older executions."""
+
+from __future__ import annotations
+
+import math
+from hashlib import sha256
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import FinishedExecution
+from node.coordinator.state.executions.program import Program
+from node.coordinator.state.privacy.key_rows import KeyRow, KeyRows
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import (
+    Execution,
+    StoredDefinition,
+    decode_control,
+    decode_execution,
+    values_of,
+)
+from node.coordinator.state.tables import Rows, Table, encode
+from node.language.messages import WorkflowClassification
+from node.values.classified_format import key_scope_of
+from node.values.classified_inputs import classes_in
+from node.values.data_subjects import merge_digests
+
+marks_per_tenant_max: Final = 2_000
+"""Workflows with kept marks: all are in memory on every voter. It decides inside of `apply`."""
+
+
+class PutClassification(Command, frozen=True, tag=210):
+    """In the place of those that were kept for this workflow."""
+
+    feature_level = 8
+    tenant: str
+    workflow: str
+    marks: WorkflowClassification
+
+    def apply(self, context: ApplyContext) -> None:
+        state, key = context.state, (self.tenant, self.workflow)
+        for name in classes_in(self.marks):
+            if state.classes.named(self.tenant, name) is None:
+                raise Refusal("conflict", f"the class {name} was removed meanwhile; make it again")
+        if (
+            key not in state.marks
+            and sum(each == self.tenant for each, _ in state.marks) >= marks_per_tenant_max
+        ):
+            text = f"this tenant keeps marks for {marks_per_tenant_max} workflows; remove some"
+            raise Refusal("overloaded", text, limit="marks_per_tenant_max")
+        state.marks[key] = self.marks
+
+    def audit_description(self) -> AuditDescription:
+        classes = classes_in(self.marks)
+        return AuditDescription("putMarks", self.workflow, ", ".join(classes))
+
+
+class DeleteClassification(Command, frozen=True, tag=211):
+    """What is sealed stays so."""
+
+    feature_level = 8
+    tenant: str
+    workflow: str
+
+    def apply(self, context: ApplyContext) -> None:
+        if context.state.marks.drop((self.tenant, self.workflow)) is None:
+            raise Refusal("not_found", f"no marks are kept for the workflow {self.workflow!r}")
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteMarks", self.workflow)
+
+
+# ---- executions from before the marks -----------------------------------------------------------------------------
+
+REPLACED_PAYLOADS: Final = Table(
+    "replaced_payloads", "tenant TEXT, hash BLOB, since REAL", Rows[tuple[str, bytes], float], home="tenant"
+)
+"""Payloads of a tenant that a resealed execution has let go of, until it is known whether others need them."""
+
+
+class LoopItemKeyRow(Struct, frozen=True, array_like=True):
+    """The row of a loop's item. It has the subjects of its execution beside these."""
+
+    id: bytes
+    subjects: bytes
+    feeds: bytes
+
+
+def key_row_digest(row: KeyRow | None) -> bytes:
+    """Tells whether it has changed."""
+    return b"" if row is None else sha256(encode(row)).digest()
+
+
+class ReencryptExecution(InternalCommand, frozen=True, tag=212):
+    """Another record for an execution that has ended, with the row of keys that it is sealed under. That the record
+    before was still the last one is the leader's to see to (older.py)."""
+
+    feature_level = 8
+    record: bytes
+    row: KeyRow
+    instead_of: bytes  # `digest_of` the row before
+    items: list[LoopItemKeyRow]
+    payloads: list[bytes]  # that it had before
+    cached: list[str]  # names in the cache under which it has put values
+    definition: tuple[bytes, bytes] | None = (
+        None  # level 11: payload and control, where its package is removed
+    )
+
+    def apply(self, context: ApplyContext) -> None:
+        state, x = context.state, decode_execution(self.record)
+        id = x.key_rows[0] if x.key_rows else b""
+        if not id or x.id in state.executions or key_row_digest(state.key_rows.get(id)) != self.instead_of:
+            raise Refusal("conflict", f"execution {x.id} has changed meanwhile")
+        definition = state.definitions.get(x.plan)
+        if definition is None and self.definition is not None:
+            plan = decode_control(self.definition[1])
+            definition = StoredDefinition(self.definition[0], plan, Program(plan))
+        if definition is None:
+            raise Refusal("definition_unknown", "the definition is not stored; send it along")
+        if not all(name in state.payloads.rows for name in set(x.payloads or ()).difference(self.payloads)):
+            raise Refusal("conflict", f"a big value of execution {x.id} is not stored any more")
+        self._put_rows(state.key_rows, id)
+        self._move_payloads(context, x)
+        for name in self.cached:
+            found = state.keyed.cache.get((x.tenant, name))
+            if found is not None and key_scope_of(found.value) is None:
+                state.keyed.delete((x.tenant, name), context.now)
+        recording = x.recording  # it has the plain values
+        x.recording = x.moves = x.told = x.rules = 0
+        context.fx.rewritten += (FinishedExecution(x, definition, context.now, recording),)
+
+    def _put_rows(self, rows: KeyRows, id: bytes) -> None:
+        row = self.row
+        known = [(each, item) for each, item in rows.items(id) if item.subjects]
+        new = [
+            (item.id, KeyRow(row.tenant, subjects=item.subjects, feeds=(item.feeds,)))
+            for item in self.items
+            if rows.get(item.id) is None
+        ]
+        rows.add(id, row)
+        for each, item in known + new:
+            rows.add(each, replace(item, subjects=merge_digests(item.subjects, row.subjects)))
+
+    def _move_payloads(self, context: ApplyContext, x: Execution) -> None:
+        payloads = context.state.payloads
+        named = x.payloads = dict[bytes, None]()
+        for value in values_of(x):
+            payloads.add_references(x.tenant, named, value)
+        payloads.release(named, x.finished_at + context.state.limits.payloads.history_keep_s)
+        context.state.holds.retain_payloads(x, context.now)
+        for name in self.payloads:
+            if name not in named and name in payloads.rows and payloads.rows[name].tenant == x.tenant:
+                REPLACED_PAYLOADS.of(context.state)[x.tenant, name] = context.now
+
+
+class RetainReplacedPayloads(InternalCommand, frozen=True, tag=213):
+    """A search of the history that `began` then has found others that need these payloads."""
+
+    feature_level = 8
+    tenant: str
+    began: float
+    names: list[bytes]
+
+    def apply(self, context: ApplyContext) -> None:
+        replaced = REPLACED_PAYLOADS.of(context.state)
+        for name in self.names:
+            if replaced.get((self.tenant, name), math.inf) <= self.began:
+                del replaced[self.tenant, name]
+
+
+class DropReplacedPayloads(InternalCommand, frozen=True, tag=214):
+    """It has found nobody who needs these. The answer: how many stay for what is live, or has ended since."""
+
+    feature_level = 8
+    tenant: str
+    began: float
+    names: list[bytes]
+
+    def apply(self, context: ApplyContext) -> int:
+        replaced, payloads, staying = REPLACED_PAYLOADS.of(context.state), context.state.payloads, 0
+        for name in self.names:
+            if replaced.get((self.tenant, name), math.inf) <= self.began:
+                del replaced[self.tenant, name]
+                payloads.drop([name], self.began + context.state.limits.payloads.history_keep_s)
+                staying += name in payloads.rows
+        return staying

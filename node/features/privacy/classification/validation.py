@@ -1,0 +1,96 @@
+"""Whether marks fit their tenant and their workflow. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from difflib import get_close_matches
+
+from node.coordinator.state.privacy.data_classes import DataClasses
+from node.errors import Problem, RequestInvalid
+from node.features.privacy.classification.data_flow import LEGACY_VERSION_WARNING, DataFlowAnalysis
+from node.features.privacy.classification.views import literal_value_warnings
+from node.language.classification.declarations import EVERY_INPUT, workflow_classes_max
+from node.language.messages import WorkflowClassification
+from node.language.plan import Plan
+from node.values.classified_inputs import classes_in
+
+
+def check_classes(known: DataClasses, tenant: str, marks: WorkflowClassification, plan: Plan | None) -> None:
+    """Raises RequestInvalid for a class that the tenant has not, and for too many together with the plan's own."""
+    for field, given in (("inputs", marks.inputs), ("steps", marks.steps)):
+        for place, classes in given.items():
+            for name in classes:
+                if known.named(tenant, name) is None:
+                    text = f"there is no class {name}; make it with: thaiyyal-node data class put {name}"
+                    raise _invalid([Problem(f"{field}.{place}", text)])
+    count = len(classes_in(marks, plan.classification if plan else None))
+    if count > workflow_classes_max:
+        text = f"with its own the workflow has {count} classes (limit: {workflow_classes_max}); use fewer"
+        raise _invalid([Problem("inputs", text)])
+
+
+def check_names(marks: WorkflowClassification, plan: Plan) -> None:
+    """Raises RequestInvalid for a step that the plan has not, and for an input other than those that it declares."""
+    if problems := _unknown_names(marks, plan):
+        raise _invalid(problems)
+
+
+def classification_warnings(
+    workflow: str, stored: WorkflowClassification, analysis: DataFlowAnalysis | None
+) -> list[str]:
+    """What the marks do not do. `followed` None: no such workflow is registered."""
+    if analysis is None:
+        return [
+            f"no workflow {workflow} is registered: the marks count for files that are sent with this workflow_id"
+        ]
+    warnings = [
+        f"a kept mark has no effect: {each.message}" for each in _unknown_names(stored, analysis.plan)
+    ]
+    warnings += _typo_warnings(stored, analysis)
+    passed_over = analysis.plan.definition.classification.ignored
+    warnings += [each.message for each in passed_over if each.message == LEGACY_VERSION_WARNING]
+    if analysis.data_flow.classes and not (
+        analysis.subjects or analysis.plan.definition.classification.item_subjects
+    ):
+        warnings.append(
+            "there is no subject: values are masked, but cannot be found or erased by a person's name"
+        )
+    return warnings + literal_value_warnings(analysis)
+
+
+def _unknown_names(marks: WorkflowClassification, plan: Plan) -> list[Problem]:
+    steps, inputs = {step.id for step in plan.steps}, plan.definition.inputs
+    problems = [_unknown_name_problem("step", name, steps) for name in marks.steps if name not in steps]
+    if inputs:
+        problems += [
+            _unknown_name_problem("input", name, inputs)
+            for name in marks.inputs
+            if name not in (*inputs, EVERY_INPUT)
+        ]
+    return problems
+
+
+def _typo_warnings(marks: WorkflowClassification, analysis: DataFlowAnalysis) -> list[str]:
+    """Where no inputs are declared any name may be one, also one that no step reads."""
+    if analysis.plan.definition.inputs:
+        return []
+    read = {name for flow in analysis.spread.flows for name in flow.reads.inputs or ()}
+    unclassified = sorted(name for name in read - marks.inputs.keys() if name.isidentifier())[:200]
+    return [
+        f"no step reads the input {name!r}; did you mean {suggestion!r}?"
+        for name in marks.inputs
+        if name not in read
+        for suggestion in get_close_matches(name, unclassified, n=1, cutoff=0.75)
+    ]
+
+
+def _unknown_name_problem(what: str, name: str, known: Collection[str]) -> Problem:
+    hint = "".join(
+        f"; did you mean {suggestion!r}?" for suggestion in get_close_matches(name, sorted(known)[:200], n=1)
+    )
+    return Problem(f"{what}s.{name}", f"the workflow has no {what} {name!r}{hint}")
+
+
+def _invalid(problems: list[Problem]) -> RequestInvalid:
+    text = f"{problems[0].path}: {problems[0].message}"
+    return RequestInvalid(text, code="invalid_value", status=400, problems=problems)

@@ -1,0 +1,137 @@
+"""The way of classes as the API tells it. The structs are its JSON, too."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Struct
+
+from node.features.privacy.classification.data_flow import DataFlowAnalysis, analyzed_workflows_max
+from node.language.classification.propagation import COMPUTED
+from node.values.classified_format import DataClasses, merge_classes
+
+_LITERAL_STEP_TYPES: Final = frozenset(
+    {
+        "text_input",
+        "number",
+        "boolean_input",
+        "date_input",
+        "datetime_input",
+        "context_variable",
+        "context_constant",
+    }
+)
+
+
+class DataFlowStepView(Struct, frozen=True):
+    """`classes`: of its result; `seen`: of all that it gets to see; `brings`: what comes in with it."""
+
+    id: str
+    type: str
+    classes: DataClasses
+    seen: DataClasses
+    brings: DataClasses
+    lets_go: bool
+    subjects: tuple[str, ...]
+
+
+class DataFlowExitView(Struct, frozen=True):
+    """See workflow.classes.way.Exit."""
+
+    step: str
+    kind: str
+    to: str
+    classes: DataClasses
+
+
+class DataFlowView(Struct, frozen=True):
+    """Of one workflow. `classes` and `hosts` count its sub-workflows in."""
+
+    workflow: str
+    version: int
+    classes: DataClasses
+    subjects: tuple[str, ...]
+    inputs: dict[str, DataClasses]
+    steps: list[DataFlowStepView]
+    state: DataClasses
+    exits: list[DataFlowExitView]
+    hosts: dict[str, DataClasses]
+    sub_workflows: dict[str, DataFlowView | None]  # by step; None: not followed
+    warnings: list[str]
+
+
+class DataFlowViewBuilder:
+    """Makes one answer. `sees`: which workflows are there for whoever asks."""
+
+    def __init__(self, is_visible: Callable[[str], bool]) -> None:
+        self._is_visible = is_visible
+        self._left = analyzed_workflows_max
+
+    def view(self, workflow: str, version: int, analysis: DataFlowAnalysis) -> DataFlowView:
+        """With its sub-workflows."""
+        data_flow, spread = analysis.data_flow, analysis.spread
+        children: dict[str, DataFlowView | None] = dict.fromkeys(analysis.child_inputs)
+        inner: list[DataFlowView] = []
+        for id, child in analysis.children.items():
+            if self._left > 0 and self._is_visible(child.workflow):
+                self._left -= len(child.versions)
+                sides = [self.view(side.workflow, side.version, side.analysis) for side in child.versions]
+                children[id] = sides[0]
+                inner += sides
+        sent = [
+            (each.to, each.classes) for each in data_flow.exits if each.kind == "http" and each.to != COMPUTED
+        ]
+        hosts: dict[str, DataClasses] = {}
+        for host, classes in sorted([*sent, *[each for child in inner for each in child.hosts.items()]]):
+            hosts[host] = merge_classes(hosts.get(host, ()), classes)
+        steps = [
+            DataFlowStepView(
+                step.id,
+                step.type,
+                data_flow.results[step.id],
+                data_flow.seen[step.id],
+                merge_classes(own),
+                flow.declassifies,
+                flow.subjects,
+            )
+            for step, flow, own in zip(
+                analysis.plan.steps, spread.flows, spread.introduced_classes, strict=True
+            )
+        ]
+        return DataFlowView(
+            workflow,
+            version,
+            merge_classes(data_flow.classes, *[child.classes for child in inner]),
+            analysis.subjects,
+            dict(data_flow.inputs),
+            steps,
+            data_flow.state,
+            [DataFlowExitView(each.step, each.kind, each.to, each.classes) for each in data_flow.exits],
+            hosts,
+            children,
+            literal_value_warnings(analysis),
+        )
+
+
+def literal_value_warnings(analysis: DataFlowAnalysis) -> list[str]:
+    """Says where a marked value stands in the definition, which nothing seals."""
+    plan, inputs = analysis.plan, analysis.data_flow.inputs
+    places = [
+        f"the default of input {name}"
+        for name, spec in plan.definition.inputs.items()
+        if name in inputs and spec.default not in (None, "", [], {})
+    ]
+    for step in plan.steps:
+        data = step.step.data or {}
+        if step.type in _LITERAL_STEP_TYPES and getattr(data, "template", None) is None:
+            names = [
+                data.get("context_name"),
+                *[each.get("name") for each in data.get("context_values") or ()],
+            ]
+            if analysis.spread.introduced_classes[step.index] or any(name in inputs for name in names):
+                places.append(f"the value of step {step.id}")
+    return [
+        f"{place} is written into the workflow, where it cannot be sealed or erased: give it as an input of the start"
+        for place in places
+    ]

@@ -1,0 +1,353 @@
+"""/v1/data/classes, /v1/data/holds, /v1/data/erasures and /v1/data:scrub."""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha256
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from node.api.openapi.schema import (
+    CREATE_PROBLEMS,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    VALIDATED_UPDATE_PROBLEMS,
+    query,
+)
+from node.api.requests.bodies import ReasonText, ShortText
+from node.api.requests.idempotency import idempotency_key_of
+from node.api.requests.short_ids import resolve_execution_id
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.render import page_json
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.authorization.permissions import Permission
+from node.caller import acting_as
+from node.coordinator.state.privacy.data_classes import DataClass
+from node.errors import NotFound
+from node.features.privacy.erasure import openapi
+from node.features.privacy.erasure import queries as q
+from node.features.privacy.erasure.subject_digests import (
+    authorize_assuming_approval,
+    hash_request_subject,
+    require_approval,
+    subject_fingerprint,
+)
+from node.language.classification.declarations import CLASS_NAME, NONE
+
+TAG: Final = "erasure"
+TAG_ABOUT: Final = "How long marked data is kept: classes, holds, erasures"
+SCHEMAS: Final = openapi.SCHEMAS
+
+keep_s_max: Final = 36_500 * 86_400
+_HOLD_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
+_ERASURE_ID: Final = re.compile(r"er-([1-9][0-9]{0,14})")
+_DELETIONS: Final = (400, 404, 409, 429, 503, 507)
+
+# ---- classes --------------------------------------------------------------------------------------------------
+
+
+class ClassBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/data/classes/{name}`: all of the class. `keep_s`: after the end of an execution; null: as long as the
+    history. `dry_run`: change nothing, and say how much would go at once."""
+
+    keep_s: Annotated[float, Meta(ge=1, le=keep_s_max)] | None = None
+    needs_reason: bool = False
+    about: ReasonText = ""
+    dry_run: bool = False
+
+
+@Route(
+    "GET /v1/data/classes",
+    "listClasses",
+    Permission.READ,
+    {200: "DataClasses"},
+    problems=(400, 503),
+    resource="Some",
+)
+async def list_classes(call: Call) -> AnyReply:
+    """The tenant's classes of data, and which of them the caller may see."""
+    call.query()
+    return Reply(as_json(await call.call_leader(q.ListDataClasses(call.caller.tenant))))
+
+
+async def _class_before(call: Call) -> object:
+    for each in (await call.call_leader(q.ListDataClasses(call.caller.tenant)))["items"]:
+        if each["name"] == call.parameters["name"]:
+            return {field: each[field] for field in DataClass.__struct_fields__}
+    return None
+
+
+@Route(
+    "PUT /v1/data/classes/{name}",
+    "putClass",
+    Permission.DATA,
+    {200: "DataClassOrLoss"},
+    body=ClassBody,
+    problems=CREATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="data_classes name",
+    before=_class_before,
+)
+async def put_class(call: Call) -> AnyReply:
+    """Make a class, or change it; what is older than its new time goes for good."""
+    await authorize_assuming_approval(call)
+    call.query()
+    fields, name = await call.read(ClassBody), call.parameters["name"]
+    if CLASS_NAME.fullmatch(name) is None or name == NONE:
+        raise invalid_value(
+            "name", "has up to 32 small letters, digits, _ and -, begins with a letter, and is not `none`"
+        )
+    if fields.dry_run:
+        return Reply(as_json({"goes": await _count_expiring(call, name, fields.keep_s)}))
+    await require_approval(call, fields)
+    row = DataClass(fields.keep_s, fields.needs_reason, fields.about)
+    return Reply(as_json(await call.call_leader(q.PutDataClassMutation(call.caller.tenant, name, row))))
+
+
+async def _count_expiring(call: Call, name: str, keep_s: float | None) -> dict[str, int]:
+    executions, values, after = 0, 0, b""
+    while True:
+        counts = await call.call_leader(q.CountExpiring(call.caller.tenant, name, keep_s, after))
+        executions, values, after = executions + counts.executions, values + counts.values, counts.after
+        if not after:
+            return {"executions": executions, "values": values}
+
+
+@Route(
+    "DELETE /v1/data/classes/{name}",
+    "deleteClass",
+    Permission.DATA,
+    {204: None},
+    problems=_DELETIONS,
+    row="data_classes name",
+    before=_class_before,
+)
+async def delete_class(call: Call) -> AnyReply:
+    """Delete a class that no registered workflow uses."""
+    call.query()
+    await call.call_leader(q.DeleteDataClassMutation(call.caller.tenant, call.parameters["name"][:200]))
+    return Reply(b"", status=204, content_type="")
+
+
+# ---- holds ----------------------------------------------------------------------------------------------------
+
+
+class HoldBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """`PUT /v1/data/holds/{name}`: for one of `subject`, `workflow` and `execution`. Neither `why` nor the name may
+    contain the subject."""
+
+    why: ReasonText
+    subject: str | None = None
+    workflow: ShortText | None = None
+    execution: ShortText | None = None
+
+
+@Route(
+    "GET /v1/data/holds",
+    "listHolds",
+    Permission.DATA,
+    {200: "HoldPage"},
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def list_holds(call: Call) -> AnyReply:
+    """The tenant's holds, in the order of their names."""
+    parameters = call.query()
+    page = await call.call_leader(
+        q.ListLegalHolds(call.caller.tenant, parameters.integer("limit", 100), parameters.get("cursor", ""))
+    )
+    return Reply(page_json("items", page.items, page.cursor))
+
+
+@Route(
+    "PUT /v1/data/holds/{name}",
+    "putHold",
+    Permission.DATA,
+    {200: "Hold"},
+    body=HoldBody,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="data_holds name",
+)
+async def put_hold(call: Call) -> AnyReply:
+    """Keep the data of a person, a workflow or an execution from erasure, retention and purge."""
+    await authorize_assuming_approval(call)
+    call.query()
+    fields, name = await call.read(HoldBody), call.parameters["name"]
+    given = [each for each in (fields.subject, fields.workflow, fields.execution) if each is not None]
+    if len(given) != 1 or not given[0]:
+        raise invalid_value("subject", "a hold is for exactly one of subject, workflow and execution")
+    subject = (
+        await hash_request_subject(call, fields.subject, name=name, why=fields.why) if fields.subject else b""
+    )
+    if _HOLD_NAME.fullmatch(name) is None:
+        raise invalid_value("name", "has up to 100 letters, digits and ._-, such as case-17")
+    _check_reason(fields.why)
+    await require_approval(call, fields, subject)
+    with acting_as(replace(call.caller, asks="")):  # `data:manage` is for all workflows of the tenant
+        execution = await resolve_execution_id(call.call_leader, fields.execution or "")
+        mutation = q.PutLegalHoldMutation(
+            call.caller.tenant, name, fields.why, subject, fields.workflow or "", execution
+        )
+        return Reply(as_json(await call.call_leader(mutation)))
+
+
+@Route(
+    "DELETE /v1/data/holds/{name}",
+    "releaseHold",
+    Permission.DATA,
+    {204: None},
+    problems=_DELETIONS,
+    row="data_holds name",
+)
+async def release_hold(call: Call) -> AnyReply:
+    """End a hold; what only it has kept goes for good."""
+    call.query()
+    await call.call_leader(q.ReleaseLegalHoldMutation(call.caller.tenant, call.parameters["name"][:200]))
+    return Reply(b"", status=204, content_type="")
+
+
+# ---- erasures -------------------------------------------------------------------------------------------------
+
+
+class ErasureBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """`POST /v1/data/erasures`. `why` is kept, and must not contain the subject. `now`: terminate live executions, and
+    scrub the disks at once. `shared`: also erase what is about other people too. `dry_run`: only say what would go."""
+
+    subject: str
+    why: ReasonText = ""
+    now: bool = False
+    shared: bool = False
+    dry_run: bool = False
+
+
+@Route(
+    "POST /v1/data/erasures",
+    "eraseSubject",
+    Permission.DATA_ERASE,
+    {200: "ErasurePreview", 201: "Erasure"},
+    body=ErasureBody,
+    problems=CREATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def erase_subject(call: Call) -> AnyReply:
+    """Erase all marked data of a person, for good; it goes on after the answer."""
+    await authorize_assuming_approval(call)
+    call.query()
+    fields, tenant = await call.read(ErasureBody), call.caller.tenant
+    subject = await hash_request_subject(call, fields.subject, why=fields.why)
+    if fields.dry_run:
+        preview = await call.call_leader(q.PreviewErasure(tenant, subject))
+        return Reply(as_json(preview | {"fingerprint": subject_fingerprint(subject)}))
+    _check_reason(fields.why)
+    if not fields.shared and (
+        count := (await call.call_leader(q.PreviewErasure(tenant, subject)))["found"]["shared"]
+    ):
+        text = (
+            f"of this person's executions and values {count} {'is' if count == 1 else 'are'} about others too"
+        )
+        raise ApiError("data_shared", f"{text}, whose data there would go along")
+    await require_approval(call, fields, subject)
+    key = _deduplication_key(call, fields, subject)
+    erasure = await call.call_leader(
+        q.RequestErasureMutation(tenant, subject, fields.why, fields.now, fields.shared, key)
+    )
+    location = f"Location: /v1/data/erasures/{erasure['id']}\r\n".encode()
+    return Reply(as_json(erasure), status=201, headers=location)
+
+
+def _deduplication_key(call: Call, fields: ErasureBody, subject: bytes) -> str:
+    """Of the subject it has two bytes: enough to notice a key that is used twice, too few to tell who was erased."""
+    key = idempotency_key_of(call, None)
+    parts = key, fields.why, fields.now, fields.shared, subject[-2:]
+    return "" if key is None else sha256(repr(parts).encode()).hexdigest()[:32]
+
+
+@Route(
+    "GET /v1/data/erasures",
+    "listErasures",
+    Permission.DATA_ERASE,
+    {200: "ErasurePage"},
+    parameters=(
+        query("open", {"type": "boolean"}, "Only those that have not ended."),
+        LIMIT_QUERY,
+        CURSOR_QUERY,
+    ),
+    problems=(400, 503),
+    is_dry_run=True,
+)
+async def list_erasures(call: Call) -> AnyReply:
+    """The tenant's erasures, newest first, each with what it waits for."""
+    parameters = call.query()
+    limit, below = parameters.integer("limit", 100), parameters.integer("cursor", 0)
+    page = await call.call_leader(q.ListErasures(call.caller.tenant, limit, below, parameters.flag("open")))
+    return Reply(page_json("items", page.items, page.cursor))
+
+
+@Route(
+    "GET /v1/data/erasures/{id}",
+    "getErasure",
+    Permission.DATA_ERASE,
+    {200: "Erasure"},
+    problems=(400, 404, 503),
+    is_dry_run=True,
+)
+async def get_erasure(call: Call) -> AnyReply:
+    """One of them, with its signed receipt once it is done."""
+    return Reply(as_json(await call.call_leader(q.GetErasure(call.caller.tenant, _erasure_number(call)))))
+
+
+@Route(
+    "POST /v1/data/erasures/{id}/withdraw",
+    "withdrawErasure",
+    Permission.DATA_ERASE,
+    {200: "Erasure"},
+    problems=_DELETIONS,
+    row="erasures id",
+)
+async def withdraw_erasure(call: Call) -> AnyReply:
+    """Take back one that has erased nothing yet."""
+    return Reply(
+        as_json(await call.call_leader(q.WithdrawErasureMutation(call.caller.tenant, _erasure_number(call))))
+    )
+
+
+def _erasure_number(call: Call) -> int:
+    call.query()
+    found = _ERASURE_ID.fullmatch(call.parameters["id"])
+    if found is None:
+        raise NotFound("there is no such erasure: their ids are er-1, er-2 and so on")
+    return int(found[1])
+
+
+def _check_reason(why: str) -> None:
+    if not why.strip():
+        raise invalid_value(
+            "why", "say what this goes back to, such as the date of a request or a case number"
+        )
+
+
+# ---- scrubs ---------------------------------------------------------------------------------------------------
+
+
+@Route(
+    "POST /v1/data:scrub", "scrubDisks", Permission.DATA, {200: "Scrub"}, problems=(400, 409, 429, 503, 507)
+)
+async def scrub_disks(call: Call) -> AnyReply:
+    """Have every voter take what was erased or replaced off its disk; it goes on after the answer."""
+    call.query()
+    return Reply(as_json(await call.call_leader(q.StartScrubMutation())))
+
+
+@Route(
+    "GET /v1/data:scrub", "getScrub", Permission.DATA, {200: "Scrub"}, problems=(400, 503), is_dry_run=True
+)
+async def get_scrub(call: Call) -> AnyReply:
+    """The last scrub, and whom it waits for."""
+    call.query()
+    return Reply(as_json(await call.call_leader(q.GetScrub())))

@@ -1,0 +1,172 @@
+"""The leader's work on erasures: it proposes the next step of each. All that it remembers is when to look again."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from node.caller import NODE_SUBJECT, Caller
+from node.coordinator.state.state import Execution
+from node.errors import Conflict, NotFound
+from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
+from node.features.privacy.erasure.receipts import build_receipt, sign_receipt, summary_of
+from node.features.privacy.erasure.rows import (
+    ERASURES,
+    OPEN,
+    SCRUBBING,
+    SCRUBS,
+    Erasure,
+    ErasureBlockers,
+    ErasureKey,
+    is_scrubbed,
+    replica_nodes,
+)
+from node.features.privacy.erasure.survey import ErasureSurvey, survey_subject
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+log = logging.getLogger(__name__)
+
+_ROWS_PER_S: Final = 500.0
+"""That are looked at for erasures that only wait: about 1 % of a core."""
+_LATE_START_WINDOW_S: Final = 3600.0
+"""What starts within so long after the wait has ended is terminated too, or a busy subject would never be erased."""
+_HOLDS_NAMED_MAX: Final = 10
+
+
+class _LastCheck(NamedTuple):
+    """The last one at an erasure that waits."""
+
+    conditions: tuple[object, ...]  # when this changes, the next one is at once
+    applied_index: int
+    at: float
+    rows: int
+
+
+class ErasureDriver:
+    """For one time in office."""
+
+    def __init__(self, leader: Coordinator) -> None:
+        self._leader = leader
+        self._last_checks: dict[ErasureKey, _LastCheck] = {}
+        self._replica_nodes: tuple[str, ...] = ()  # that all erasures know of
+
+    async def step(self) -> None:
+        """All that can be done now. Raises what proposing does."""
+        leader = self._leader
+        if (nodes := replica_nodes(leader.state)) != self._replica_nodes:
+            erasures = ERASURES.of(leader.state)
+            if any(set(nodes).difference(erasures[key].nodes) for key in erasures.unfinished):
+                await leader.propose(c.RecordReplicaNodes())
+            self._replica_nodes = nodes
+        pause_s = sum([check.rows + 1 for check in self._last_checks.values()]) / _ROWS_PER_S
+        for key in list(ERASURES.of(leader.state).unfinished):
+            erasure = ERASURES.of(leader.state).get(key)
+            if erasure is not None and erasure.subject and self._is_due(key, erasure, pause_s):
+                with suppress(
+                    Conflict, NotFound
+                ):  # it was withdrawn, or more has come: the next look sees it
+                    await (self._erase if erasure.status == OPEN else self._unblock_rows)(key, erasure)
+                await asyncio.sleep(0)
+        if 0.0 < SCRUBS.of(leader.state).last.due <= leader.cluster_clock.now():
+            await leader.propose(c.StartScrub())
+        for key in list(ERASURES.of(leader.state).unfinished):
+            erasure = ERASURES.of(leader.state).get(key)
+            if (
+                erasure is not None
+                and erasure.status == SCRUBBING
+                and is_scrubbed(leader.state, erasure.scrub)
+            ):
+                await self._finish(key, erasure)
+
+    def _conditions(self, erasure: Erasure) -> tuple[object, ...]:
+        return (
+            erasure.status,
+            erasure.key,
+            erasure.now_at,
+            erasure.takes_shared,
+            self._leader.state.holds.changes,
+        )
+
+    def _is_due(self, key: ErasureKey, erasure: Erasure, pause_s: float) -> bool:
+        last = self._last_checks.get(key)
+        if last is None or last.conditions != self._conditions(erasure):
+            return True
+        may_differ = erasure.left.live > 0 or last.applied_index != self._leader.replica.applied_index
+        return may_differ and self._leader.cluster_clock.now() >= last.at + pause_s
+
+    async def _erase(self, key: ErasureKey, erasure: Erasure) -> None:
+        leader = self._leader
+        self._last_checks.pop(key, None)
+        conditions, index, now = (
+            self._conditions(erasure),
+            leader.replica.applied_index,
+            leader.cluster_clock.now(),
+        )
+        survey = await survey_subject(leader, erasure.subject, takes_shared=erasure.takes_shared)
+        late = [(x.id, row) for x, row in survey.live if self._deadline(erasure, x) <= now]
+        for start in range(0, len(late), ROWS_PER_BATCH):
+            batch = late[start : start + ROWS_PER_BATCH]
+            await leader.propose(c.TerminateForErasure(*key, batch), size=64 * len(batch))
+        if late:
+            survey = await survey_subject(leader, erasure.subject, takes_shared=erasure.takes_shared)
+        await self._propose_rows(key, survey.to_bar + survey.erasable)
+        if len(survey.erasable) == survey.found.rows:
+            await leader.propose(c.ForgetSubject(*key, OPEN))
+            return
+        blockers = self._blockers(erasure, survey)
+        if blockers != ERASURES.of(leader.state).get(key, erasure).left:
+            await leader.propose(c.RecordErasureBlockers(*key, blockers))
+        self._last_checks[key] = _LastCheck(conditions, index, now, survey.found.rows - len(survey.erasable))
+
+    async def _unblock_rows(self, key: ErasureKey, erasure: Erasure) -> None:
+        """But for what another erasure has barred too."""
+        self._last_checks.pop(key, None)
+        barred = set((await survey_subject(self._leader, erasure.subject, takes_shared=True)).barred)
+        for (tenant, _), other in list(ERASURES.of(self._leader.state).items()):
+            if barred and tenant == key[0] and other.status == OPEN:
+                barred -= set((await survey_subject(self._leader, other.subject, takes_shared=True)).barred)
+                await asyncio.sleep(0)
+        await self._propose_rows(key, sorted(barred))
+        await self._leader.propose(c.ForgetSubject(*key, erasure.status))
+
+    async def _propose_rows(self, key: ErasureKey, ids: list[bytes]) -> None:
+        start = 0
+        while batch := ids[start : start + ROWS_PER_BATCH]:
+            start += await self._leader.propose(c.EraseKeyRows(*key, batch), size=24 * len(batch))
+
+    def _deadline(self, erasure: Erasure, x: Execution) -> float:
+        """One that starts long after the request, which a hold has kept open, has a wait of its own."""
+        wait_s = self._leader.state.limits.data.live_wait_s
+        ends = [
+            end
+            for end in (erasure.now_at, erasure.at + wait_s)
+            if end and x.created_at <= end + _LATE_START_WINDOW_S
+        ]
+        return min(ends, default=x.created_at + wait_s)
+
+    def _blockers(self, erasure: Erasure, survey: ErasureSurvey) -> ErasureBlockers:
+        return ErasureBlockers(
+            len(survey.live),
+            max([self._deadline(erasure, x) for x, _ in survey.live], default=0.0),
+            len(survey.held),
+            tuple(sorted(survey.holds)[:_HOLDS_NAMED_MAX]),
+            0 if erasure.takes_shared else survey.found.shared,
+        )
+
+    async def _finish(self, key: ErasureKey, erasure: Erasure) -> None:
+        leader, (tenant, number) = self._leader, key
+        assert leader.signer is not None, "a node that leads has its certificate"
+        scrub, now = SCRUBS.of(leader.state).last, leader.cluster_clock.now()
+        receipt = build_receipt(key, erasure, scrub, replica_nodes(leader.state), now)
+        text = sign_receipt(receipt, number, leader.signer(), wall=leader.clock.wall())
+        await leader.propose(
+            c.FinishErasure(tenant, number, text, summary_of(erasure.gone)),
+            size=len(text),
+            caller=Caller(NODE_SUBJECT, tenant, "", ""),
+        )
+        log.info("an erasure is done", extra={"event": "erasure.done", "tenant": tenant, "number": number})

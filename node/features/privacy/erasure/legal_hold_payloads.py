@@ -1,0 +1,58 @@
+"""The big values of executions that had ended when a hold was made. Only their records name them, so the leader reads
+these once; until it has, no payload of the tenant is deleted (`Holds.keeps_payload`)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from node.caller import NODE_SUBJECT, Caller, acting_as
+from node.coordinator.state.privacy.legal_holds import HoldKey, LegalHold
+from node.errors import NotFound
+from node.features.privacy.erasure.state import AddLegalHoldPayloads
+from node.features.privacy.erasure.survey import resolve_legal_holds
+from node.values.references import HASH_BYTES
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_HASHES_PER_COMMAND: Final = 1000
+
+
+async def record_hold_payloads(leader: Coordinator, key: HoldKey, hold: LegalHold) -> None:
+    """Raises NotFound when the hold ends meanwhile, and what proposing does."""
+    found: list[bytes] = []
+
+    async def propose_batch(*, is_last: bool) -> None:
+        batch, found[:] = found[:_HASHES_PER_COMMAND], found[_HASHES_PER_COMMAND:]
+        await leader.propose(
+            AddLegalHoldPayloads(*key, hold.at, batch, is_last), size=HASH_BYTES * len(batch)
+        )
+
+    if key[0] in leader.state.payloads.bytes_of:
+        async for id in _executions(leader, key[0], hold):
+            with suppress(NotFound):  # its history was over before
+                x = await leader.execution(id)
+                found += x.payloads or () if x.tenant == key[0] else ()
+            while len(found) > _HASHES_PER_COMMAND:
+                await propose_batch(is_last=False)
+            await asyncio.sleep(0)
+    await propose_batch(is_last=True)
+
+
+async def _executions(leader: Coordinator, tenant: str, hold: LegalHold) -> AsyncIterator[str]:
+    if not hold.workflow:
+        await resolve_legal_holds(leader)
+        for id in [hold.execution] if hold.execution else leader.state.holds.executions_about(hold.subject):
+            yield id
+        return
+    cursor: str | None = None
+    while True:
+        with acting_as(Caller(NODE_SUBJECT, tenant, "", "")):  # else it is the workflow of the default tenant
+            page = await leader.list(workflow=hold.workflow, limit=500, cursor=cursor)
+        for item in page.items:
+            yield item.id
+        if (cursor := page.cursor) is None:
+            return

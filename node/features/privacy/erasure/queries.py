@@ -1,0 +1,347 @@
+"""What is asked about classes, holds, erasures and scrubs. A subject is a digest here."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission
+from node.caller import RECOVERY, acting_as, current_caller, resolve_actor
+from node.cluster.rpc.queries import Mutation, OnceKey, Query
+from node.coordinator.state.privacy.data_classes import DataClass
+from node.coordinator.state.privacy.legal_holds import LegalHold
+from node.errors import NotFound, Overloaded
+from node.features.privacy.erasure import state as c
+from node.features.privacy.erasure.obstacles import ObstacleFinder
+from node.features.privacy.erasure.retention import ROWS_PER_SLICE, would_expire
+from node.features.privacy.erasure.rows import ERASURES, SCRUBS
+from node.features.privacy.erasure.scrub_failures import ScrubFailure, scrub_failures_of
+from node.features.privacy.erasure.survey import resolve_legal_holds, survey_subject
+from node.features.privacy.erasure.views import (
+    ViewObject,
+    erasure_object,
+    hold_object,
+    preview_object,
+    scrub_object,
+)
+from node.language.messages import BUILT_IN_CLASSES
+from node.tenants import key_of
+from node.values.classified_format import ROW_BYTES
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_METHOD: Final = "engine.erasure"
+_SLICES_PER_QUERY: Final = 100
+_TRIES_MAX: Final = 20
+
+
+class ErasureViewPage(Struct, frozen=True, array_like=True):
+    """`cursor` continues after the last one, None at the end."""
+
+    items: list[ViewObject]
+    cursor: str | None
+
+
+class ExpiringCounts(Struct, frozen=True, array_like=True):
+    """`after`: where counting goes on; b"": it is at the end."""
+
+    executions: int
+    values: int
+    after: Plain
+
+
+# ---- classes --------------------------------------------------------------------------------------------------
+
+
+class ListDataClasses(Query[ViewObject], frozen=True, tag=1):
+    """By name, each with whether the caller may see it."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> ViewObject:
+        items = [
+            _class_object(leader, self.tenant, name) for name in c.class_names(leader.state, self.tenant)
+        ]
+        return {"items": items, "history_keep_s": leader.settings.history_keep_s}
+
+
+class CountExpiring(Query[ExpiringCounts], frozen=True, tag=2):
+    """Of some rows: how many would lose a class at once if it were kept so long."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    name: str
+    keep_s: float | None
+    after: Plain
+
+    async def execute(self, leader: Coordinator) -> ExpiringCounts:
+        keep_s = leader.settings.history_keep_s if self.keep_s is None else self.keep_s
+        ended_by, after = leader.cluster_clock.now() - keep_s, self.after
+        found: dict[bytes, bool] = {}  # whether it is a kept value
+        for _ in range(_SLICES_PER_QUERY):
+            await resolve_legal_holds(leader)
+            page, finder = (
+                leader.state.key_rows.page(after, limit=ROWS_PER_SLICE),
+                ObstacleFinder(leader.state),
+            )
+            for id, row in page:
+                if row.tenant == self.tenant and would_expire(finder, id, row, self.name, ended_by=ended_by):
+                    found[id[:ROW_BYTES]] = bool(row.kept)
+            after = page[-1][0] if len(page) == ROWS_PER_SLICE else b""
+            if not after:
+                break
+            await asyncio.sleep(0)
+        values = sum(found.values())
+        return ExpiringCounts(len(found) - values, values, after)
+
+
+class PutDataClassMutation(Mutation[ViewObject], frozen=True, tag=180):
+    """Raises Conflict at the limit."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    row: DataClass
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
+        await leader.propose(c.PutDataClass(self.tenant, self.name, self.row), size=len(self.row.about))
+        return _class_object(leader, self.tenant, self.name)
+
+
+class DeleteDataClassMutation(Mutation[None], frozen=True, tag=181):
+    """Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if not in_doubt or (self.tenant, self.name) in leader.state.classes:
+            await leader.propose(c.DeleteDataClass(self.tenant, self.name))
+
+
+def _class_object(leader: Coordinator, tenant: str, name: str) -> ViewObject:
+    row, caller = leader.state.classes.named(tenant, name) or DataClass(), current_caller()
+    may_read = (
+        caller is None
+        or caller.method == RECOVERY
+        or leader.authorizer.verdict(caller, Permission.DATA_READ, PolicyResource("Class", name)).answer
+        == "yes"
+    )
+    return {
+        "name": name,
+        "about": row.about,
+        "keep_s": row.keep_s,
+        "needs_reason": row.needs_reason,
+        "built_in": name in BUILT_IN_CLASSES,
+        "may_read": may_read,
+    }
+
+
+# ---- holds ----------------------------------------------------------------------------------------------------
+
+
+class ListLegalHolds(Query[ErasureViewPage], frozen=True, tag=3):
+    """By name."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    limit: int
+    after: str
+
+    async def execute(self, leader: Coordinator) -> ErasureViewPage:
+        holds = leader.state.holds
+        names = sorted(name for tenant, name in holds if tenant == self.tenant and name > self.after)
+        items = [hold_object(name, holds[self.tenant, name]) for name in names[: self.limit]]
+        return ErasureViewPage(items, names[self.limit - 1] if len(names) > self.limit else None)
+
+
+class PutLegalHoldMutation(Mutation[ViewObject], frozen=True, tag=183):
+    """For one of the three. Raises NotFound, since a hold with a typo in it would keep nothing; Conflict."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    why: str
+    subject: Plain
+    workflow: str
+    execution: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
+        if self.workflow and key_of(self.tenant, self.workflow) not in leader.state.workflows:
+            page = await leader.list(workflow=self.workflow, limit=1)
+            if not page.items and page.cursor is None:
+                raise NotFound(f"there is no workflow {self.workflow!r}, nor an execution of one")
+        rows = await self._rows(leader) if self.execution else ()
+        hold = LegalHold(self.why, resolve_actor()[0], 0.0, self.subject, self.workflow, self.execution, rows)
+        stored = await leader.propose(c.PutLegalHold(self.tenant, self.name, hold), size=len(self.why))
+        return hold_object(self.name, stored)
+
+    async def _rows(self, leader: Coordinator) -> tuple[bytes, ...]:
+        with acting_as(None):  # `data:manage` is for the whole tenant
+            x = await leader.execution(self.execution)
+        if x.tenant != self.tenant:
+            raise NotFound(f"no execution {self.execution!r} is known")
+        return tuple(x.key_rows or ())
+
+
+class ReleaseLegalHoldMutation(Mutation[None], frozen=True, tag=184):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if not in_doubt or (self.tenant, self.name) in leader.state.holds:
+            await leader.propose(c.ReleaseLegalHold(self.tenant, self.name))
+
+
+# ---- erasures -------------------------------------------------------------------------------------------------
+
+
+class PreviewErasure(Query[ViewObject], frozen=True, tag=4):
+    """What would go."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    subject: Plain
+
+    async def execute(self, leader: Coordinator) -> ViewObject:
+        return preview_object(await survey_subject(leader, self.subject, takes_shared=True))
+
+
+class ListErasures(Query[ErasureViewPage], frozen=True, tag=5):
+    """Newest first, without receipts. `below`: a number; 0: from the newest."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    limit: int
+    below: int
+    only_open: bool
+
+    async def execute(self, leader: Coordinator) -> ErasureViewPage:
+        erasures = ERASURES.of(leader.state)
+        numbers = [
+            number
+            for number in reversed(erasures.numbers(self.tenant))
+            if not 0 < self.below <= number
+            and not (self.only_open and erasures[self.tenant, number].ended_at)
+        ]
+        items = [_erasure(leader, self.tenant, number, whole=False) for number in numbers[: self.limit]]
+        return ErasureViewPage(items, str(numbers[self.limit - 1]) if len(numbers) > self.limit else None)
+
+
+class GetErasure(Query[ViewObject], frozen=True, tag=6):
+    """Raises NotFound."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    number: int
+
+    async def execute(self, leader: Coordinator) -> ViewObject:
+        return _erasure(leader, self.tenant, self.number)
+
+
+class RequestErasureMutation(Mutation[ViewObject], frozen=True, tag=186):
+    """Raises Conflict at the limit."""
+
+    asked_by = "any node"
+    is_remembered = False
+    tenant: str
+    subject: Plain
+    why: str
+    is_now: bool
+    takes_shared: bool
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
+        arguments = self.subject, self.why, resolve_actor()[0], self.key, self.is_now, self.takes_shared
+        for _ in range(_TRIES_MAX):
+            number = c.erasure_number_for(leader.state, self.tenant, self.subject, self.key)
+            known = ERASURES.of(leader.state).get((self.tenant, number))
+            if known is not None and known.key == self.key:  # in the log its digest could outlast the scrub
+                return _erasure(leader, self.tenant, number)
+            with suppress(NotFound):  # another has got that number
+                await leader.propose(c.RequestErasure(self.tenant, number, *arguments), size=len(self.why))
+                return _erasure(leader, self.tenant, number)
+        raise Overloaded("many erasures are asked for at once; ask again", limit="erasures_at_once_max")
+
+
+class WithdrawErasureMutation(Mutation[ViewObject], frozen=True, tag=187):
+    """Raises NotFound, and Conflict for one that has begun."""
+
+    asked_by = "any node"
+    tenant: str
+    number: int
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
+        await leader.propose(c.WithdrawErasure(self.tenant, self.number))
+        return _erasure(leader, self.tenant, self.number)
+
+
+def _erasure(leader: Coordinator, tenant: str, number: int, *, whole: bool = True) -> ViewObject:
+    erasure = ERASURES.of(leader.state).get((tenant, number))
+    if erasure is None:
+        raise NotFound(f"there is no erasure er-{number}; the audit log has the receipts of old ones")
+    now = leader.cluster_clock.now()
+    return erasure_object(leader.state, number, erasure, now, scrub_failures_of(leader), whole=whole)
+
+
+# ---- scrubs ---------------------------------------------------------------------------------------------------
+
+
+class GetScrub(Query[ViewObject], frozen=True, tag=7):
+    """The last one."""
+
+    method = _METHOD
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator) -> ViewObject:
+        return scrub_object(leader.state, leader.cluster_clock.now(), scrub_failures_of(leader))
+
+
+class StartScrubMutation(Mutation[ViewObject], frozen=True, tag=193):
+    """One more."""
+
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ViewObject:
+        await leader.propose(c.StartScrub())
+        return scrub_object(leader.state, leader.cluster_clock.now(), scrub_failures_of(leader))
+
+
+class ReportScrubFailure(Query[None], frozen=True, tag=1):
+    """The scrub of the node that asks has failed."""
+
+    method = "engine.scrub_trouble"
+    node: str
+    trouble: ScrubFailure
+
+    async def execute(self, leader: Coordinator) -> None:
+        if self.node in leader.state.membership.members:
+            scrub_failures_of(leader)[self.node] = self.trouble
+
+
+class ConfirmScrubMutation(Mutation[None], frozen=True, tag=194):
+    """Of the node that asks."""
+
+    node: str
+    number: int
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        if not SCRUBS.of(leader.state).last.has_confirmed(self.node, self.number):
+            await leader.propose(c.ConfirmScrub(self.node, self.number))

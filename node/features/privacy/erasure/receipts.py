@@ -1,0 +1,97 @@
+"""The receipt of an erasure: `{"receipt": {…}, "seal": {…}}`. It has neither the name nor the reason that was typed.
+
+The seal is that of the audit log's exports (node/identity/seals.py), for the chain `erasure`. Its hash is the SHA-256
+of `receipt` as JSON in UTF-8 with sorted keys and no spaces, so the document may be laid out anew.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from hashlib import sha256
+from typing import Any, Final
+
+import msgspec
+from cryptography import x509
+from msgspec import Struct
+
+from node.api.responses.render import time_text
+from node.features.privacy.erasure.rows import Erasure, ErasureCounts, ErasureKey, ScrubState, hosts_max
+from node.identity.chain_signatures import ChainSigner, SignedHead, SignedHeadInvalid, verify_signed_head
+
+CHAIN: Final = "erasure"
+
+
+class SignedErasureReceipt(Struct, frozen=True, forbid_unknown_fields=True):
+    """The document."""
+
+    receipt: dict[str, Any]
+    seal: SignedHead
+
+
+def build_receipt(
+    key: ErasureKey, erasure: Erasure, scrub: ScrubState, members: Sequence[str], now: float
+) -> dict[str, Any]:
+    """Of one whose scrub all `members` with a replica have confirmed."""
+    scrubbed = {id: at for id, (number, at) in sorted(scrub.confirmed.items()) if number >= erasure.scrub}
+    return {
+        "id": f"er-{key[1]}",
+        "tenant": key[0],
+        "by": erasure.by,
+        "asked_at": time_text(erasure.at),
+        "erased_at": time_text(erasure.erased_at),
+        "done_at": time_text(now),
+        "erased": counts_object(erasure.gone),
+        "terminated": erasure.terminated,
+        "voters": [{"id": id, "scrubbed_at": time_text(at)} for id, at in scrubbed.items() if at],
+        "removed": [id for id in erasure.nodes if id not in members and id not in scrubbed],
+        "restored": erasure.was_restored,
+    }
+
+
+def counts_object(counts: ErasureCounts) -> dict[str, Any]:
+    """As receipts and the API have it."""
+    return {
+        "executions": counts.executions,
+        "items": counts.items,
+        "values": counts.values,
+        "shared": counts.shared,
+        "classes": list(counts.classes),
+        "hosts": list(counts.hosts[:hosts_max]),
+        "more_hosts": len(counts.hosts) > hosts_max,
+    }
+
+
+def summary_of(counts: ErasureCounts) -> str:
+    """For a line of the audit log."""
+    return f"executions: {counts.executions}, items: {counts.items}, kept values: {counts.values}"
+
+
+def sign_receipt(receipt: dict[str, Any], number: int, signer: ChainSigner, *, wall: float) -> str:
+    """The document, as JSON."""
+    return msgspec.json.encode(
+        SignedErasureReceipt(receipt, signer.sign(CHAIN, number, _hash(receipt), wall=wall))
+    ).decode()
+
+
+def verify_receipt(document: bytes, authorities: Sequence[x509.Certificate]) -> SignedErasureReceipt:
+    """What a node of a cluster with one of these CA certificates has signed. Raises SealInvalid."""
+    try:
+        found = msgspec.json.decode(document, type=SignedErasureReceipt)
+        json.loads(document, object_pairs_hook=_reject_duplicate_fields)
+        verify_signed_head(found.seal, authorities)
+    except (msgspec.MsgspecError, ValueError, OverflowError, OSError, RecursionError) as error:
+        raise SignedHeadInvalid(f"it is no receipt: {error}") from None
+    if found.seal.head.chain != CHAIN or found.seal.head.hash != _hash(found.receipt).hex():
+        raise SignedHeadInvalid("it was changed after it was signed")
+    return found
+
+
+def _reject_duplicate_fields(fields: list[tuple[str, object]]) -> None:
+    """Of two fields with one name the last would be checked, and the first be read."""
+    if len(dict(fields)) < len(fields):
+        raise SignedHeadInvalid("it was changed after it was signed: a field is there twice")
+
+
+def _hash(receipt: dict[str, Any]) -> bytes:
+    return sha256(msgspec.json.encode(receipt, order="sorted")).digest()

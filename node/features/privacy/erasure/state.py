@@ -1,0 +1,534 @@
+"""The commands of classes, holds, erasures and scrubs. Each decides by the state as it is when it is applied: what the
+leader has seen before is only a proposal.
+
+Those that remove keys write to more than one home: the rows, the erasure that counts them, the scrub that is wanted. So
+no crash makes a receipt wrong; a state that is split has to count by slice.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import ClassVar, Final
+
+from msgspec.structs import replace
+
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.executions.journal import operation_entry
+from node.coordinator.state.privacy.data_classes import DataClass
+from node.coordinator.state.privacy.key_rows import LAST, KeyRow
+from node.coordinator.state.privacy.legal_holds import LegalHold, has_keys
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.state import State
+from node.features.privacy.erasure.item_rows import (
+    ITEM_LOOKUP_COST,
+    ROWS_PER_BATCH,
+    give_own_keys,
+    item_rows_of,
+    may_have_items,
+    without_items,
+)
+from node.features.privacy.erasure.obstacles import ObstacleFinder, expired_classes
+from node.features.privacy.erasure.rows import (
+    DONE,
+    ERASURES,
+    OPEN,
+    SCRUBBING,
+    SCRUBS,
+    WITHDRAWN,
+    Erasure,
+    ErasureBlockers,
+    is_scrubbed,
+    replica_nodes,
+)
+from node.language.messages import BUILT_IN_CLASSES, StepError
+from node.tenants import name_of
+from node.values.classified_format import ROW_BYTES, merge_classes
+from node.values.classified_inputs import classes_in
+
+FEATURE_LEVEL: Final = 8
+
+# ---- classes --------------------------------------------------------------------------------------------------
+
+
+class PutDataClass(Command, frozen=True, tag=180):
+    """Make a class, or change it."""
+
+    feature_level = FEATURE_LEVEL
+    tenant: str
+    name: str
+    row: DataClass
+
+    def apply(self, context: ApplyContext) -> None:
+        names, limit = class_names(context.state, self.tenant), context.state.limits.data.classes_max
+        if self.name not in names and len(names) >= limit:
+            raise Refusal("conflict", f"there are {len(names)} classes (limit data.classes_max); delete one")
+        context.state.classes[self.tenant, self.name] = self.row
+
+    def audit_description(self) -> AuditDescription:
+        keep = "as the history" if self.row.keep_s is None else f"{self.row.keep_s:.0f} s"
+        return AuditDescription(
+            "putClass", self.name, f"kept {keep}" + (", needs a reason" if self.row.needs_reason else "")
+        )
+
+
+class DeleteDataClass(Command, frozen=True, tag=181):
+    """Values that have it still are kept as long as the history."""
+
+    feature_level = FEATURE_LEVEL
+    tenant: str
+    name: str
+
+    def apply(self, context: ApplyContext) -> None:
+        if self.name in BUILT_IN_CLASSES:
+            raise Refusal("conflict", f"the class {self.name} is built in: it can be changed, not deleted")
+        if (self.tenant, self.name) not in context.state.classes:
+            raise Refusal("not_found", f"there is no class {self.name!r}")
+        if users := _workflows_with(context.state, self.tenant, self.name):
+            named = ", ".join(users[:5]) + (" …" if len(users) > 5 else "")
+            text = f"the class {self.name} is used by {named}; delete these workflows, or their marks, first"
+            raise Refusal("conflict", text)
+        del context.state.classes[self.tenant, self.name]
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("deleteClass", self.name)
+
+
+class ExpireKeyRows(InternalCommand, frozen=True, tag=182):
+    """Classes of these executions, items and kept values go if they have had their time; a row that has none left is
+    forgotten with its history. An item loses its keys after its execution, and is forgotten before it.
+
+    `history_keep_s` is the leader's. The answer is how many executions and kept values have lost keys."""
+
+    feature_level = FEATURE_LEVEL
+    ids: list[bytes]
+    history_keep_s: float
+
+    def apply(self, context: ApplyContext) -> int:
+        finder = ObstacleFinder(context.state)
+        lost = [id for id in self.ids if self._expire(context, finder, id)]
+        if lost:
+            SCRUBS.of(context.state).schedule(context.now + context.state.limits.data.scrub_after_s)
+        return sum([len(id) == ROW_BYTES for id in lost])
+
+    def _expire(self, context: ApplyContext, finder: ObstacleFinder, id: bytes) -> bool:
+        keys = context.state.key_rows
+        row, owner, ended = keys.get(id), keys.owner(id), finder.retention_start(id)
+        if row is None or owner is None or ended is None or _may_be_held(context.state, row):
+            return False
+        is_item, age_s = len(id) > ROW_BYTES, context.now - ended
+        names = tuple(row.parts) if is_item else row.classes
+        expired = expired_classes(
+            context.state, row.tenant, names, age_s=age_s, history_keep_s=self.history_keep_s
+        )
+        is_spent = len(expired) == len(names)
+        if is_item and is_spent and has_keys(owner):
+            return False  # by its subjects an erasure finds the execution
+        is_old = is_spent and age_s >= self.history_keep_s
+        if is_old and not (may_have_items(id, row) and item_rows_of(keys, id, limit=1)):
+            with without_items(keys, id):
+                keys.forget(id)
+        elif has_keys(row) and (expired or is_old or (is_item and is_spent)):
+            with without_items(keys, id):
+                keys.expire(id, expired, context.now)
+        else:
+            return False
+        _drop_uploads(context, row.uploads)
+        return has_keys(row)
+
+
+def class_names(state: State, tenant: str) -> tuple[str, ...]:
+    """Sorted, with the built-in ones."""
+    return merge_classes(BUILT_IN_CLASSES, [name for owner, name in state.classes if owner == tenant])
+
+
+def _workflows_with(state: State, tenant: str, name: str) -> list[str]:
+    own = [
+        (name_of(key), marks)
+        for key, workflow in state.workflows.items()
+        for version in workflow.versions
+        if (marks := state.definitions[version.plan].plan.marks) is not None
+    ]
+    return sorted(
+        {
+            id
+            for (owner, id), marks in [*own, *state.marks.items()]
+            if owner == tenant and name in classes_in(marks)
+        }
+    )
+
+
+def _may_be_held(state: State, row: KeyRow) -> bool:
+    """Has it uploads, while a new hold has yet to learn which payloads it keeps?"""
+    return bool(row.uploads) and row.tenant in state.holds.unsearched
+
+
+def _drop_uploads(context: ApplyContext, names: Iterable[bytes]) -> None:
+    """They have the values as they came, under no row. One that a live execution has too goes with that."""
+    payloads = context.state.payloads
+    unheld = [name for name in names if name not in context.state.holds.payloads.counts]
+    payloads.drop(unheld, float("inf"))
+
+
+# ---- holds ----------------------------------------------------------------------------------------------------
+
+
+class PutLegalHold(Command, frozen=True, tag=183):
+    """Make a hold; of one that is there only the reason changes."""
+
+    feature_level = FEATURE_LEVEL
+    tenant: str
+    name: str
+    hold: LegalHold
+
+    def apply(self, context: ApplyContext) -> LegalHold:
+        holds, new = context.state.holds, self.hold
+        known, limit = holds.get((self.tenant, self.name)), context.state.limits.data.holds_max
+        if known is None:
+            if len(holds) >= limit and sum(owner == self.tenant for owner, _ in holds) >= limit:
+                raise Refusal("conflict", f"there are {limit} holds (limit data.holds_max); release some")
+            hold = replace(new, at=context.now)
+        elif (known.subject, known.workflow, known.execution) == (new.subject, new.workflow, new.execution):
+            hold = replace(known, why=new.why)
+        else:
+            raise Refusal(
+                "conflict", f"the hold {self.name} is for something else; give this one another name"
+            )
+        holds.put((self.tenant, self.name), hold)
+        return hold
+
+    def audit_description(self) -> AuditDescription:
+        hold = self.hold
+        what = f"workflow {hold.workflow}" if hold.workflow else f"execution {hold.execution}"
+        return AuditDescription("putHold", self.name, "a subject" if hold.subject else what)
+
+
+class ReleaseLegalHold(Command, frozen=True, tag=184):
+    """What has waited for it goes."""
+
+    feature_level = FEATURE_LEVEL
+    tenant: str
+    name: str
+
+    def apply(self, context: ApplyContext) -> None:
+        if (self.tenant, self.name) not in context.state.holds:
+            raise Refusal("not_found", f"there is no hold {self.name!r}")
+        context.state.holds.release((self.tenant, self.name))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("releaseHold", self.name)
+
+
+class AddLegalHoldPayloads(InternalCommand, frozen=True, tag=185):
+    """Executions that had ended before the hold of `since` have these."""
+
+    feature_level = FEATURE_LEVEL
+    tenant: str
+    name: str
+    since: float
+    hashes: list[bytes]
+    is_last: bool
+
+    def apply(self, context: ApplyContext) -> None:
+        holds, key = context.state.holds, (self.tenant, self.name)
+        hold = holds.get(key)
+        if hold is None or hold.at != self.since:
+            raise Refusal("not_found", f"the hold {self.name} has ended")
+        holds.payloads.add(
+            key, [name for name in self.hashes if name in context.state.payloads.rows], context.now
+        )
+        if self.is_last:
+            holds.put(key, replace(hold, knows_payloads=True))
+
+
+# ---- erasures -------------------------------------------------------------------------------------------------
+
+
+class RequestErasure(Command, frozen=True, tag=186):
+    """The answer is its number. A person has one open erasure: asked for again, it gains `is_now` and `takes_shared`.
+    `number` is what the leader expects that to be, for the audit log; else it is refused, and asked anew."""
+
+    feature_level = FEATURE_LEVEL
+    tenant: str
+    number: int
+    subject: bytes
+    why: str
+    by: str
+    key: str
+    is_now: bool = False
+    takes_shared: bool = False
+
+    def apply(self, context: ApplyContext) -> int:
+        erasures, key = ERASURES.of(context.state), (self.tenant, self.number)
+        if self.number != erasure_number_for(context.state, self.tenant, self.subject, self.key):
+            raise Refusal("not_found", "another erasure was asked for at the same moment; ask again")
+        erasure = erasures.get(key)
+        if erasure is None:
+            self._enforce_limits(context.state)
+            erasure = Erasure(
+                self.subject, self.why, self.by, self.key, context.now, nodes=replica_nodes(context.state)
+            )
+        if erasure.status == OPEN:
+            erasures[key] = replace(
+                erasure,
+                key=self.key,
+                now_at=context.now if self.is_now else erasure.now_at,
+                takes_shared=erasure.takes_shared or self.takes_shared,
+                left=ErasureBlockers(),  # whoever asks is not told of an obstacle that has gone
+            )
+            scrubs = SCRUBS.of(context.state)
+            if self.is_now and erasure.gone.rows and scrubs.last.due:
+                scrubs.schedule(context.now)
+        return self.number
+
+    def _enforce_limits(self, state: State) -> None:
+        erasures, limits = ERASURES.of(state), state.limits.data
+        keys = [(self.tenant, number) for number in erasures.numbers(self.tenant)]
+        ended = sorted((erasures[key].ended_at, key) for key in keys if key not in erasures.unfinished)
+        if len(keys) - len(ended) >= limits.erasures_open_max:
+            text = f"{len(keys) - len(ended)} erasures are not done (limit data.erasures_open_max)"
+            raise Refusal("conflict", f"{text}; `thaiyyal-node data erasures list` says what they wait for")
+        for _, key in ended[: max(len(ended) - limits.erasures_kept, 0)]:
+            del erasures[key]
+
+    def audit_description(self) -> AuditDescription:
+        how = [word for word, is_so in (("now", self.is_now), ("shared", self.takes_shared)) if is_so]
+        return AuditDescription("eraseSubject", f"er-{self.number}", ", ".join(how))
+
+
+def erasure_number_for(state: State, tenant: str, subject: bytes, key: str) -> int:
+    """Of the erasure that this request repeats, else of the open one of this subject, else the next."""
+    own = {number: each for (owner, number), each in ERASURES.of(state).items() if owner == tenant}
+    found = [number for number, each in own.items() if each.key == key]
+    found += [number for number, each in own.items() if each.status == OPEN and each.subject == subject]
+    return found[0] if found else max(own, default=0) + 1
+
+
+class _ErasureCommand(Command, frozen=True):
+    feature_level: ClassVar[int] = FEATURE_LEVEL
+    tenant: str
+    number: int
+
+    def _erasure(self, state: State, *statuses: str) -> Erasure:
+        return ERASURES.of(state).in_status((self.tenant, self.number), *statuses)
+
+    def _store(self, state: State, erasure: Erasure) -> None:
+        ERASURES.of(state)[self.tenant, self.number] = erasure
+
+
+class WithdrawErasure(_ErasureCommand, frozen=True, tag=187):
+    """It keeps its subject until what it has barred opens again."""
+
+    def apply(self, context: ApplyContext) -> None:
+        erasure = self._erasure(context.state, OPEN, WITHDRAWN)
+        if erasure.begun_at:
+            text = f"er-{self.number} has begun, and what is erased does not come back; a hold keeps the rest"
+            raise Refusal("conflict", text)
+        self._store(
+            context.state,
+            replace(
+                erasure, status=WITHDRAWN, left=ErasureBlockers(), ended_at=erasure.ended_at or context.now
+            ),
+        )
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("withdrawErasure", f"er-{self.number}")
+
+
+class EraseKeyRows(_ErasureCommand, InternalCommand, frozen=True, tag=188):
+    """Each of these goes with all that it feeds, if nothing is in the way; one that is held is barred. For an erasure
+    that is withdrawn they open again.
+
+    The answer is how many it is through with. It stops at a batch whose items do not all have their own keys yet."""
+
+    ids: list[bytes]
+
+    def apply(self, context: ApplyContext) -> int:
+        before = self._erasure(context.state, OPEN, WITHDRAWN)
+        work = _RowEraser(context, before)
+        count = next((index for index, id in enumerate(self.ids) if not work.process(id)), len(self.ids))
+        if (work.gone, work.parted) != (before.gone, before.parted):
+            started_at = before.begun_at or context.now
+            self._store(
+                context.state, replace(before, gone=work.gone, parted=work.parted, begun_at=started_at)
+            )
+        if work.gone != before.gone:
+            SCRUBS.of(context.state).schedule(context.now + context.state.limits.data.scrub_after_s)
+        return count
+
+
+class _RowEraser:
+    """The work of one `EraseRows`."""
+
+    def __init__(self, context: ApplyContext, erasure: Erasure) -> None:
+        self.gone, self.parted = erasure.gone, dict(erasure.parted)
+        self._context, self._erasure, self._keys = context, erasure, context.state.key_rows
+        self._finder = ObstacleFinder(context.state)
+        self._erased: set[bytes] = set()  # of `Obstacles.beyond`
+        self._items_left = ROWS_PER_BATCH
+
+    def process(self, id: bytes) -> bool:
+        """False: the next command has to go on with it."""
+        keys, erasure = self._keys, self._erasure
+        row = keys.get(id)
+        if row is None or not has_keys(row):
+            return True
+        found = self._finder.obstacles_of(id)
+        if erasure.status == WITHDRAWN or found.holds:
+            keys.put(id, replace(row, is_barred=erasure.status == OPEN))
+        elif found.allows_erasure(takes_shared=erasure.takes_shared):
+            rows = dict(found.rows)
+            for wide, far in found.beyond.items():
+                rows |= {} if wide in self._erased else far.rows
+            if any(_may_be_held(self._context.state, each) for each in rows.values()):
+                return True
+            if not all(self._detach_items(each) for each, fed in rows.items() if may_have_items(each, fed)):
+                return False
+            for each in rows:
+                self._erase(each)
+            self._erased.update(found.beyond)
+        return True
+
+    def _detach_items(self, id: bytes) -> bool:
+        """Do its items open without it?"""
+        keys, row = self._keys, self._keys.get(id)
+        if row is None or not row.classes:
+            return True
+        names, after = self.parted.get(id, ("", b""))
+        if (names, after) == (row.names, LAST):
+            return True
+        if (limit := self._items_left) <= 0:
+            return False
+        items = give_own_keys(keys, id, after=after if names == row.names else b"", limit=limit)
+        if not items and not after:
+            return True
+        self._items_left -= ITEM_LOOKUP_COST + len(items)
+        if row.seed:
+            with without_items(keys, id):  # without its seed it is not retried, which could bring more items
+                keys.expire(id, (), self._context.now)
+        self.parted[id] = row.names, items[-1] if len(items) == limit else LAST
+        return len(items) < limit
+
+    def _erase(self, id: bytes) -> None:
+        keys, row = self._keys, self._keys.get(id)
+        self.parted.pop(id, None)
+        if row is not None and has_keys(row):
+            self.gone = self.gone.plus(id, row, keys.owner(id) or row)
+            with without_items(keys, id):
+                keys.erase(id, self._context.now)
+            _drop_uploads(self._context, row.uploads)
+
+
+class TerminateForErasure(_ErasureCommand, InternalCommand, frozen=True, tag=189):
+    """It waits for these no longer. Each is named with the row for whose sake it ends."""
+
+    executions: list[tuple[str, bytes]]
+
+    def apply(self, t: Transition) -> None:
+        erasure, ended_before = self._erasure(t.state, OPEN), len(t.fx.finished)
+        reason, finder = f"its data is erased (er-{self.number})", ObstacleFinder(t.state)
+        for id, row in self.executions:
+            x, found = t.state.executions.get(id), finder.obstacles_of(row)
+            if x is None or t.state.holds.of_execution(x):
+                continue
+            if found.holds or (found.is_shared and not erasure.takes_shared):
+                continue
+            t.touch(x)
+            x.journal.append(operation_entry(t.now, "execution_terminating", by=erasure.by, reason=reason))
+            error = StepError("erased", f"terminated: {reason}", None, retryable=False)
+            t.terminate(x, t.state.definitions[x.plan].program, error)
+        if count := sum(each.execution.status == "terminated" for each in t.fx.finished[ended_before:]):
+            started_at = erasure.begun_at or t.now
+            self._store(t.state, replace(erasure, terminated=erasure.terminated + count, begun_at=started_at))
+
+
+class RecordErasureBlockers(_ErasureCommand, InternalCommand, frozen=True, tag=190):
+    """What it waits for. With `now`, what has gone so far leaves the disks without the rest."""
+
+    left: ErasureBlockers
+
+    def apply(self, context: ApplyContext) -> None:
+        erasure, scrubs = self._erasure(context.state, OPEN), SCRUBS.of(context.state)
+        self._store(context.state, replace(erasure, left=self.left, parted={}))
+        if erasure.now_at and erasure.begun_at > scrubs.last.begun_at:
+            scrubs.schedule(context.now)
+
+
+class ForgetSubject(_ErasureCommand, InternalCommand, frozen=True, tag=191):
+    """No row is left that has to be found. The digest goes before the scrub, which takes it off the disks too."""
+
+    status: str  # that the leader has looked at the rows for
+
+    def apply(self, context: ApplyContext) -> None:
+        state = context.state
+        erasure = self._erasure(state, self.status)
+        if erasure.status == OPEN:
+            if state.key_rows.ids_for_subject(erasure.subject, limit=1):
+                raise Refusal("conflict", f"er-{self.number} has rows left")
+            scrub = SCRUBS.of(state).schedule(
+                context.now + (0.0 if erasure.now_at else state.limits.data.scrub_after_s)
+            )
+            erasure = replace(
+                erasure,
+                status=SCRUBBING,
+                nodes=merge_classes(erasure.nodes, replica_nodes(state)),
+                begun_at=erasure.begun_at or context.now,
+                erased_at=context.now,
+                scrub=scrub,
+            )
+        self._store(state, replace(erasure, subject=b"", left=ErasureBlockers(), parted={}))
+
+
+class FinishErasure(_ErasureCommand, frozen=True, tag=192):
+    """All have confirmed its scrub."""
+
+    receipt: str
+    summary: str
+
+    def apply(self, context: ApplyContext) -> None:
+        erasure = self._erasure(context.state, SCRUBBING)
+        if not is_scrubbed(context.state, erasure.scrub):
+            raise Refusal("conflict", f"er-{self.number} waits for its scrub")
+        self._store(context.state, replace(erasure, status=DONE, ended_at=context.now, receipt=self.receipt))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("finishErasure", f"er-{self.number}", self.summary, receipt=self.receipt)
+
+
+class RecordReplicaNodes(InternalCommand, frozen=True, tag=195):
+    """A node has come that may get keys. Should it be removed before its scrub, the receipts have to name it."""
+
+    feature_level = FEATURE_LEVEL
+
+    def apply(self, context: ApplyContext) -> None:
+        erasures, nodes = ERASURES.of(context.state), replica_nodes(context.state)
+        for key in list(erasures.unfinished):
+            erasures[key] = replace(erasures[key], nodes=merge_classes(erasures[key].nodes, nodes))
+
+
+# ---- scrubs ---------------------------------------------------------------------------------------------------
+
+
+class StartScrub(Command, frozen=True, tag=193):
+    """The answer is its number."""
+
+    feature_level = FEATURE_LEVEL
+
+    def apply(self, context: ApplyContext) -> int:
+        return SCRUBS.of(context.state).start(context.now, replica_nodes(context.state))
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("scrubDisks", "")
+
+
+class ConfirmScrub(InternalCommand, frozen=True, tag=194):
+    """This node has scrubbed its disk after that scrub had begun, or it has never had a key."""
+
+    feature_level = FEATURE_LEVEL
+    node: str
+    number: int
+    has_no_keys: bool = False
+
+    def apply(self, context: ApplyContext) -> None:
+        SCRUBS.of(context.state).confirm(self.node, self.number, 0.0 if self.has_no_keys else context.now)

@@ -1,0 +1,112 @@
+"""What there is of one person, and what is in the way of erasing it. Reads in slices, so the state moves meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from node.coordinator.state.privacy.key_rows import KeyRow, execution_of
+from node.coordinator.state.privacy.legal_holds import has_keys
+from node.coordinator.state.state import Execution, State
+from node.features.privacy.erasure.item_rows import ROWS_PER_BATCH
+from node.features.privacy.erasure.obstacles import ErasureObstacles, ObstacleFinder
+from node.features.privacy.erasure.rows import ErasureCounts
+from node.values.classified_format import ROW_BYTES
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_EXECUTIONS_PER_SLICE: Final = 10_000
+listed_max: Final = 100
+"""Of the executions and values that are about others too."""
+
+
+@dataclass(slots=True)
+class ErasureSurvey:
+    """`free` and `to_bar` are work for `EraseRows`."""
+
+    found: ErasureCounts = field(default_factory=ErasureCounts)
+    erasable: list[bytes] = field(default_factory=list)
+    to_bar: list[bytes] = field(default_factory=list)
+    barred: list[bytes] = field(default_factory=list)
+    held: set[bytes] = field(default_factory=set)  # rows of executions and kept values
+    holds: set[str] = field(default_factory=set)
+    used: set[bytes] = field(default_factory=set)  # only live executions are in their way
+    live: list[tuple[Execution, bytes]] = field(default_factory=list)  # each with one of those; oldest first
+    shared: dict[tuple[str, str, str], None] = field(
+        default_factory=dict
+    )  # (execution, workflow, kept value)
+    _waited_for: set[bytes] = field(default_factory=set)  # of `Obstacles.beyond`
+
+    def add_row(
+        self, state: State, id: bytes, row: KeyRow, found: ErasureObstacles, *, takes_shared: bool
+    ) -> None:
+        """One more row that has keys."""
+        owner = found.rows.get(id[:ROW_BYTES]) or state.key_rows.owner(id) or row
+        self.found = self.found.plus(id, row, owner)
+        if row.is_barred:
+            self.barred.append(id)
+        if row.is_shared and len(self.shared) < listed_max:
+            self.shared[execution_of(id, owner), owner.workflow, owner.kept] = None
+        if found.holds:
+            self.held.add(id[:ROW_BYTES])
+            self.holds |= found.holds
+            if not row.is_barred:
+                self.to_bar.append(id)
+        elif found.allows_erasure(takes_shared=takes_shared):
+            self.erasable.append(id)
+        elif takes_shared or not found.is_shared:
+            self.used.update(found.used)
+            for wide in found.beyond.keys() - self._waited_for:
+                self.used.update(found.beyond[wide].used)
+            self._waited_for.update(found.beyond)
+
+
+async def survey_subject(leader: Coordinator, subject: bytes, *, takes_shared: bool) -> ErasureSurvey:
+    """Of all rows that name the subject, and all that they feed."""
+    survey = ErasureSurvey()
+    await resolve_legal_holds(leader)
+    ids = leader.state.key_rows.ids_for_subject(subject)
+    seen, seen_wide, finder = set(ids), set[bytes](), ObstacleFinder(leader.state)
+    for position, id in enumerate(ids, start=1):  # it grows
+        if finder.state is not leader.state:
+            finder = ObstacleFinder(leader.state)
+        found, row = finder.obstacles_of(id), leader.state.key_rows.get(id)
+        for rows in found.rows, *[each.rows for wide, each in found.beyond.items() if wide not in seen_wide]:
+            ids += [each for each in rows if each not in seen]
+            seen.update(rows)
+        seen_wide.update(found.beyond)
+        if row is not None and has_keys(row):
+            survey.add_row(leader.state, id, row, found, takes_shared=takes_shared)
+        if position % ROWS_PER_BATCH == 0:
+            await asyncio.sleep(0)
+    survey.live = await _live_executions_using(leader, survey.used)
+    return survey
+
+
+async def resolve_legal_holds(coordinator: Coordinator) -> None:
+    """Until all that held subjects reach is known, so that nobody has to find it in one turn of the loop."""
+    while not coordinator.state.holds.advance_index(ROWS_PER_BATCH):  # noqa: ASYNC110 - each look is a slice of work
+        await asyncio.sleep(0)
+
+
+async def _live_executions_using(leader: Coordinator, rows: set[bytes]) -> list[tuple[Execution, bytes]]:
+    """A fork needs the rows of its origins, which do not name it: only for such are all live executions looked at."""
+    users: dict[str, tuple[Execution, bytes]] = {}
+    has_others = False
+    for position, id in enumerate(rows, start=1):
+        if (row := leader.state.key_rows.get(id)) is not None:
+            x = leader.state.executions.get(execution_of(id, row))
+            if x is not None:
+                users[x.id] = x, id
+            has_others = has_others or row.users > (x is not None)
+        if position % ROWS_PER_BATCH == 0:
+            await asyncio.sleep(0)
+    for position, x in enumerate(list(leader.state.executions.values()) if has_others else (), start=1):
+        for id in x.key_rows or ():
+            if id in rows:
+                users.setdefault(x.id, (x, id))
+        if position % _EXECUTIONS_PER_SLICE == 0:
+            await asyncio.sleep(0)
+    return sorted(users.values(), key=lambda each: each[0].number)

@@ -1,0 +1,148 @@
+"""Classes, holds, erasures and scrubs as the API shows them. No digest of a subject is in any of them."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from node.api.responses.render import time_or_null, time_text
+from node.coordinator.state.privacy.legal_holds import LegalHold
+from node.coordinator.state.state import State
+from node.features.privacy.erasure.receipts import counts_object
+from node.features.privacy.erasure.rows import OPEN, SCRUBBING, SCRUBS, Erasure, replica_nodes
+from node.features.privacy.erasure.scrub_failures import ScrubFailure
+from node.features.privacy.erasure.survey import ErasureSurvey, listed_max
+
+ViewObject = dict[str, Any]
+ScrubFailures = dict[str, ScrubFailure]
+
+STATUSES: Final = ("erasing", "waiting", "held", "scrubbing", "done", "withdrawn")
+_GRACE_S: Final = 86_400.0
+_SLOW_S: Final = 600.0
+"""A node that is up has scrubbed its disk by then, if it can."""
+
+
+def status_of(erasure: Erasure) -> str:
+    """One of STATUSES: an open one is called by what is in its way."""
+    if erasure.status != OPEN:
+        return erasure.status
+    blockers = erasure.left
+    return "held" if blockers.held else "waiting" if blockers.live or blockers.shared else "erasing"
+
+
+def is_overdue(state: State, erasure: Erasure, now: float) -> bool:
+    """Should somebody look at it?"""
+    limits = state.limits.data
+    if erasure.status == SCRUBBING:
+        return now > erasure.erased_at + (0.0 if erasure.now_at else limits.scrub_after_s) + _GRACE_S
+    due = max(erasure.now_at or erasure.at + limits.live_wait_s, erasure.left.until)
+    return erasure.status == OPEN and not erasure.left.held and now > due + _GRACE_S
+
+
+def erasure_object(
+    state: State, number: int, erasure: Erasure, now: float, failures: ScrubFailures, *, whole: bool = True
+) -> ViewObject:
+    """`whole`: with its receipt."""
+    shown = {
+        "id": f"er-{number}",
+        "status": status_of(erasure),
+        "why": erasure.why,
+        "by": erasure.by,
+        "now": bool(erasure.now_at),
+        "shared": erasure.takes_shared,
+        "asked_at": time_text(erasure.at),
+        "erased_at": time_or_null(erasure.erased_at or None),
+        "ended_at": time_or_null(erasure.ended_at or None),
+        "erased": counts_object(erasure.gone),
+        "terminated": erasure.terminated,
+        "waits_for": _scrub_waits(state, erasure.scrub, now, failures)
+        if erasure.status == SCRUBBING
+        else _waits(erasure),
+        "overdue": is_overdue(state, erasure, now),
+        "may_withdraw": erasure.status == OPEN and not erasure.begun_at,
+    }
+    return shown | {"receipt": msgspec.json.decode(erasure.receipt or "null")} if whole else shown
+
+
+def preview_object(survey: ErasureSurvey) -> ViewObject:
+    """What an erasure would do."""
+    return {
+        "found": counts_object(survey.found),
+        "live": len(survey.live),
+        "held": len(survey.held),
+        "holds": sorted(survey.holds)[:listed_max],
+        "shared": [
+            {"execution": execution or None, "workflow_id": workflow or None, "key": key or None}
+            for execution, workflow, key in survey.shared
+        ],
+    }
+
+
+def hold_object(name: str, hold: LegalHold) -> ViewObject:
+    """Of a subject it says only that it is one."""
+    return {
+        "name": name,
+        "kind": "subject" if hold.subject else "workflow" if hold.workflow else "execution",
+        "workflow": hold.workflow or None,
+        "execution": hold.execution or None,
+        "why": hold.why,
+        "by": hold.by,
+        "at": time_text(hold.at),
+    }
+
+
+def scrub_object(state: State, now: float, failures: ScrubFailures) -> ViewObject:
+    """The last one."""
+    scrub = SCRUBS.of(state).last
+    return {
+        "number": scrub.number,
+        "begun_at": time_or_null(scrub.begun_at or None),
+        "next_at": time_or_null(scrub.due or None),
+        "waits_for": _scrub_waits(state, scrub.number, now, failures),
+    }
+
+
+def _waits(erasure: Erasure) -> list[ViewObject]:
+    blockers, waits = erasure.left, []
+    if blockers.held:
+        text = f"the end of the hold{'s' * (len(blockers.holds) > 1)} {', '.join(blockers.holds)}"
+        waits.append(_wait("holds", text, blockers.holds))
+    if blockers.live:
+        text = (
+            f"{blockers.live} live execution{'s' * (blockers.live > 1)}, "
+            f"until {_format_minute(blockers.until)} at most"
+        )
+        waits.append(_wait("executions", text, until=blockers.until))
+    if blockers.shared and not erasure.takes_shared:
+        waits.append(_wait("shared", "a request with --shared: data has come that is about other people too"))
+    return waits
+
+
+def _scrub_waits(state: State, number: int, now: float, failures: ScrubFailures) -> list[ViewObject]:
+    scrub = SCRUBS.of(state).last
+    if scrub.number < number:
+        return [_wait("scrub", f"the scrub of the disks at {_format_minute(scrub.due)}", until=scrub.due)]
+    missing = [id for id in replica_nodes(state) if not scrub.has_confirmed(id, number)]
+    down = tuple([id for id in missing if not state.membership.members[id].up])
+    reported = [id for id in missing if id not in down and id in failures]
+    failed = {id: failures[id] for id in reported if failures[id].number == scrub.number}
+    waits = [
+        _wait("disk" if each.is_full else "voters", f"the scrub on {id}: {each.text}", (id,))
+        for id, each in failed.items()
+    ]
+    if busy := tuple([id for id in missing if id not in down and id not in failed]):
+        hint = "; the log there says why it takes so long" * (now > scrub.begun_at + _SLOW_S)
+        waits.append(_wait("voters", f"the scrub on {', '.join(busy)}{hint}", busy))
+    if down:
+        text = f"{', '.join(down)} (away): start the node again, or remove it and destroy its disk"
+        waits.append(_wait("away", text, down))
+    return waits
+
+
+def _wait(kind: str, text: str, names: tuple[str, ...] = (), *, until: float | None = None) -> ViewObject:
+    return {"kind": kind, "text": text, "names": list(names), "until": time_or_null(until)}
+
+
+def _format_minute(timestamp: float) -> str:
+    return f"{time_text(timestamp)[:16].replace('T', ' ')} UTC"

@@ -1,0 +1,304 @@
+"""/v1/data: find a person's data, hand it out, see who has read it, and look for what nobody has marked.
+
+All are POSTs: a subject is in no address, and so in no log.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import closing, contextmanager
+from functools import partial
+from typing import Annotated, Any, Final
+
+from msgspec import Meta, Struct
+from msgspec.structs import asdict, replace
+
+from node.api.requests.bodies import ShortText, reader_of
+from node.api.responses.problems import ApiError, invalid_value, problem_object
+from node.api.responses.render import time_text
+from node.api.responses.replies import AnyReply, Reply, StreamReply, as_json
+from node.api.router import Route
+from node.api.server import Call
+from node.authorization.evaluator import TENANT
+from node.authorization.permissions import Permission, permits
+from node.caller import acting_as
+from node.coordinator.leader.security.key_release import ClassifiedDataRead
+from node.errors import Conflict, Overloaded, ThaiyyalError
+from node.features.privacy.subject_requests import unclassified
+from node.features.privacy.subject_requests.archive import ExportArchive
+from node.features.privacy.subject_requests.document import ByteStream, ExportDocument
+from node.features.privacy.subject_requests.export import (
+    PersonExport,
+    SubjectExportFilter,
+    stream_login_export,
+)
+from node.features.privacy.subject_requests.pii_patterns import subject_matcher
+from node.features.privacy.subject_requests.queries import GetDataReads, GetLoginRecords, reads_max
+from node.features.privacy.subject_requests.reader import (
+    DataLocationTotals,
+    SubjectDataReader,
+    location_identity,
+    location_object,
+)
+from node.features.privacy.subject_requests.schemas import SCHEMAS as SCHEMAS
+from node.values.data_subjects import SubjectInvalid
+from thaiyyal.api.privacy.subject_requests import EXPORT_STOPPED_MARKER
+
+log = logging.getLogger(__name__)
+
+TAG: Final = "people"
+TAG_ABOUT: Final = "A person's data: where it is, who has seen it, a copy to hand out"
+
+scans_max: Final = 4
+"""Exports, searches and checks at once on a node: each may have a payload in memory, some times over."""
+_ERROR_FLUSH_S: Final = 0.5
+"""Clients drop what they have not read when a connection breaks."""
+_READ_ROWS: Final = 100
+_PROBLEMS: Final = (400, 408, 409, 413, 415, 429, 503)
+
+Subject = Annotated[str, Meta(description="A mail address, a number or another name of the person.")]
+RowCursor = Annotated[str, Meta(pattern=r"^[0-9a-f]{42}$(?!\n)")]
+
+
+class FindPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/find`. A page has about `limit` items."""
+
+    subject: Subject
+    limit: Annotated[int, Meta(ge=1, le=500)] = 100
+    cursor: RowCursor | None = None
+
+
+class PersonReadsBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/reads`."""
+
+    subject: Subject
+    cursor: RowCursor | None = None
+
+
+class SearchPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/search`."""
+
+    subject: Subject
+    cursor: Annotated[str, Meta(max_length=2000)] | None = None
+
+
+class ExportPersonBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/export`: of a `subject`, or what the audit log has of a `login`. `shared`: also values that are
+    about other people too. `workflow_id`: only of this one; "": kept values, and workflows without an id."""
+
+    subject: Subject | None = None
+    login: Annotated[str, Meta(min_length=1, max_length=400)] | None = None
+    shared: bool = False
+    workflow_id: Annotated[str, Meta(max_length=300)] | None = None
+
+
+class CheckDataBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/data/check`. `sample`: so many of the newest executions of each workflow."""
+
+    workflow_id: ShortText | None = None
+    sample: Annotated[int, Meta(ge=1, le=500)] = 50
+
+
+def _lookup_route(path: str, name: str, response: str, body: type[Struct]) -> Route:
+    """A route that tells no values: nobody has to agree to it."""
+    return Route(
+        f"POST /v1/data/{path}",
+        name,
+        Permission.DATA,
+        {200: response},
+        body=body,
+        problems=_PROBLEMS,
+        is_dry_run=True,
+        is_audited=True,
+    )
+
+
+@_lookup_route("find", "findPerson", "PersonFound", FindPersonBody)
+async def find(call: Call) -> AnyReply:
+    """The executions and kept values that are marked as a person's, oldest first; the first page has the totals.
+
+    An execution whose sub-workflows are on several pages may be on each of them.
+    """
+    fields, reader = await call.read(FindPersonBody), await _create_reader(call)
+    digest = reader.digest(fields.subject)
+    page = await reader.page(digest, bytes.fromhex(fields.cursor or ""), fields.limit)
+    response: dict[str, Any] = {}
+    if fields.cursor is None:
+        totals = DataLocationTotals()
+        async for locations in reader.locations(digest, page):
+            totals.add(locations)
+        response = {"totals": totals.as_object(), "fingerprint": _fingerprint(digest)}
+    items = [location_object(each) for each in page.items if not each.is_hidden]
+    return Reply(as_json(response | {"items": items, "cursor": page.after and page.after.hex()}))
+
+
+@_lookup_route("reads", "listPersonReads", "PersonReads", PersonReadsBody)
+async def reads(call: Call) -> AnyReply:
+    """Who has seen a person's data. A page has the reads of some executions, or none: go on while there is a cursor."""
+    fields, reader = await call.read(PersonReadsBody), await _create_reader(call)
+    page = await reader.page(reader.digest(fields.subject), bytes.fromhex(fields.cursor or ""), _READ_ROWS)
+    locations = [each for each in page.items if not each.is_hidden]
+    found: list[list[ClassifiedDataRead]] = []
+    while len(found) < len(locations):
+        more = await call.call_leader(GetDataReads([each.row for each in locations[len(found) :]]))
+        found += more
+    items = [
+        asdict(read) | location_identity(location) | {"at": time_text(read.at)}
+        for location, each in zip(locations, found, strict=True)
+        for read in each[:reads_max]
+    ]
+    counts = {"hidden": len(page.items) - len(locations), "cut": sum(len(each) > reads_max for each in found)}
+    return Reply(as_json({"reads": items, **counts, "cursor": page.after and page.after.hex()}))
+
+
+@_lookup_route("search", "searchPerson", "PersonSearched", SearchPersonBody)
+async def search(call: Call) -> AnyReply:
+    """Where a subject stands in unmarked values. Each page looks at a part of them: go on while there is a cursor."""
+    fields = await call.read(SearchPersonBody)
+    try:
+        contains_subject = subject_matcher(fields.subject)
+    except SubjectInvalid as error:
+        raise invalid_value("subject", str(error)) from None
+    with call.server.singleton(_ScanLimiter).slot():
+        return Reply(
+            as_json(
+                await unclassified.search_for_subject(
+                    await _create_reader(call), contains_subject, fields.cursor
+                )
+            )
+        )
+
+
+@_lookup_route("check", "checkData", "DataChecked", CheckDataBody)
+async def check(call: Call) -> AnyReply:
+    """Unmarked places where recent values look like mail addresses, accounts, cards or national numbers."""
+    fields = await call.read(CheckDataBody)
+    with call.server.singleton(_ScanLimiter).slot():
+        return Reply(
+            as_json(
+                await unclassified.detect_pii(await _create_reader(call), fields.workflow_id, fields.sample)
+            )
+        )
+
+
+async def _body_for_approval(call: Call, body: bytes) -> bytes:
+    """What others agree to: an export for this person, of this extent, for this reason."""
+    fields, reader = reader_of(ExportPersonBody).decode(body), await _create_reader(call)
+    await _prepare_export(call, reader, fields)
+    summary = asdict(fields) | {"why": call.caller.reason or None}
+    if fields.subject is not None:
+        summary["subject"] = _fingerprint(reader.digest(fields.subject))
+    return as_json({name: each for name, each in summary.items() if each is not None})
+
+
+@Route(
+    "POST /v1/data/export",
+    "exportPerson",
+    Permission.DATA,
+    {200: ""},
+    body=ExportPersonBody,
+    problems=_PROBLEMS,
+    content="application/zip",
+    is_secret=True,
+    has_secret_body=True,
+    redact_body=_body_for_approval,
+    is_audited=True,
+)
+async def export(call: Call) -> AnyReply:
+    """A person's data as a ZIP: index.html to read, data.json with its schema.json, files and big values.
+
+    One that cannot be finished breaks off, and has no directory.
+    """
+    fields, reader = await call.read(ExportPersonBody), await _create_reader(call)
+    head, write = await _prepare_export(call, reader, fields)
+    parts = _stream(call, {"made_at": time_text(time.time())} | head, write)
+    await anext(parts)
+    headers = b'Content-Disposition: attachment; filename="export.zip"\r\n'
+    reply = StreamReply(parts, content_type="application/zip", headers=headers)
+    if (
+        call.caller.carries
+    ):  # the server bounds only what needs no agreement; `Opening` still asks for each value
+        stall_s = call.node.settings.stall_timeout_s
+        reply.set_limits(lambda: asyncio.sleep(0, result=True), every_s=stall_s, stall_timeout_s=stall_s)
+    return reply
+
+
+async def _prepare_export(
+    call: Call, reader: SubjectDataReader, fields: ExportPersonBody
+) -> tuple[dict[str, Any], Callable[[ExportDocument], ByteStream]]:
+    """Whose export it is, and what writes it. Raises what refuses it."""
+    if fields.subject is not None and fields.login is None:
+        export_filter = SubjectExportFilter(reader.digest(fields.subject), fields.shared, fields.workflow_id)
+        if subject_matcher(fields.subject)(call.caller.reason):
+            text = "the reason is kept for good, so it must not name the person; give a date or a case number"
+            raise ApiError("invalid_value", text)
+        person = PersonExport(reader, export_filter)
+        await person.authorize()
+        return {"subject": fields.subject, "workflow_id": fields.workflow_id}, person.stream
+    if fields.login is None or fields != ExportPersonBody(login=fields.login):
+        raise invalid_value("subject", "give a subject, or a login and nothing else")
+    await call.check(Permission.AUDIT, TENANT)
+    is_everywhere = call.caller.everywhere and permits(call.caller, Permission.AUDIT)
+    query = GetLoginRecords(fields.login, None if is_everywhere else call.caller.tenant)
+    return {"login": fields.login}, partial(stream_login_export, reader, query, await call.call_leader(query))
+
+
+def _fingerprint(digest: bytes) -> str:
+    """The one that an erasure of the same person shows."""
+    return f"fingerprint:{digest.hex()}"
+
+
+async def _stream(
+    call: Call, head: dict[str, Any], write: Callable[[ExportDocument], ByteStream]
+) -> AsyncIterator[bytes]:
+    """Its first part is empty: what goes wrong before that is told by a status."""
+    caller = replace(call.caller, wants_masks=False, carries=0)  # this answer is kept nowhere
+    with (
+        call.server.singleton(_ScanLimiter).slot(),
+        closing(ExportArchive(call.node.payloads.spool)) as archive,
+    ):
+        yield b""
+        parts = write(ExportDocument(archive, head))
+        try:
+            while True:
+                with acting_as(caller):
+                    part = await anext(parts, None)
+                if part is None:
+                    return
+                if part:
+                    yield part
+        except ThaiyyalError as error:
+            log.warning(
+                "an export was stopped", extra={"event": "people.export_stopped", "error": error.message}
+            )
+            yield EXPORT_STOPPED_MARKER + as_json(problem_object(error))
+            await asyncio.sleep(_ERROR_FLUSH_S)
+            raise ConnectionResetError("the export was stopped") from error
+
+
+async def _create_reader(call: Call) -> SubjectDataReader:
+    call.query()
+    if call.node.level() < 8:
+        raise Conflict("this needs feature level 8 of the cluster: upgrade all nodes first")
+    return await SubjectDataReader.of(call.node, call.caller.tenant)
+
+
+class _ScanLimiter:
+    """Those that are under way."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    @contextmanager
+    def slot(self) -> Iterator[None]:
+        if self._count >= scans_max:
+            text = f"{scans_max} exports, searches or checks are under way on this node (limit: scans_max)"
+            raise Overloaded(text, limit="scans_max", retry_after_s=5.0)
+        self._count += 1
+        try:
+            yield
+        finally:
+            self._count -= 1

@@ -1,0 +1,208 @@
+"""From the digest of a subject to where its data is, by the rows of keys alone. Nothing is opened."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, Literal
+
+from msgspec import Struct
+
+from node.authorization.evaluator import TENANT
+from node.authorization.permissions import Permission
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.auth.change_requests import ChangeRequest
+from node.coordinator.state.privacy.key_rows import LAST, KeyRow, KeyRows, execution_of
+from node.coordinator.state.state import State
+from node.errors import Unavailable
+from node.features.privacy.subject_requests.execution_values import has_item_subjects, kv_table
+from node.tenants import key_of
+from node.values.classified_format import ROW_BYTES, key_scope_of
+from node.values.data_subjects import split_digests
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+rows_per_query_max: Final = 250
+"""Of one question: some 5 ms of the leader's loop."""
+
+Ownership = Literal["own", "shared", "other"]
+Presence = Literal["live", "ended", "in_backups"]
+
+
+class DataLocation(Struct, array_like=True, gc=False):
+    """An execution, a kept value or a waiting call with data of the person. Of a hidden one only the row is told."""
+
+    row: Plain
+    is_hidden: bool = False
+    execution: str = ""
+    kept: str = ""
+    workflow: str = ""
+    presence: Presence = "in_backups"
+    since: float = 0.0  # of what is in backups only: its end
+    classes: dict[str, float] = {}  # -> until when it is kept; 0: no time is set, or none runs yet
+    erased: dict[str, int] = {}
+    hosts: tuple[str, ...] = ()
+    letters: int = 0
+    is_shared: bool = False
+    is_barred: bool = False
+    is_call: bool = False  # `kept` is the id of a call that waits for an agreement
+
+    @property
+    def kind(self) -> str:
+        """As the API tells it."""
+        return "execution" if self.execution else "call" if self.is_call else "kept_value"
+
+
+def ownership_of(rows: KeyRows, id: bytes, digest: bytes) -> Ownership:
+    """To the person with this digest.
+
+    What only has the person's item or sub-workflow in it may have anybody else too. And items and sub-workflows have
+    the subjects of what is around them: those of a batch are not its sender's own.
+    """
+    row = rows.get(id)
+    if row is None:
+        return "other"
+    if digest not in split_digests(row.subjects):
+        is_batch = len(id) == ROW_BYTES and bool(row.inner)  # which names only some of its people
+        return "shared" if is_batch or digest in split_digests(row.inner) else "other"
+    enclosing = [(id, row)]
+    for each_id, each in enclosing:
+        if digest in split_digests(each.subjects):
+            if each.is_shared or _has_items_about_others(rows, each_id, each):
+                return "shared"
+            enclosing += [(fed, found) for fed in each.feeds if (found := rows.get(fed)) is not None]
+        elif each.erased and not each.subjects and row.subjects != digest:
+            return "shared"  # nobody can tell any more which of its subjects came from there
+    return "own"
+
+
+def _has_items_about_others(rows: KeyRows, id: bytes, row: KeyRow) -> bool:
+    """Has an execution items with subjects that it has not? One recipient is no more the sender than two are. The row
+    is not shared, so it has few rows of items."""
+    return len(id) == ROW_BYTES and any(item.subjects != row.subjects for _, item in rows.items(id))
+
+
+def change_request_of(state: State, id: bytes, row: KeyRow) -> ChangeRequest | None:
+    """The call whose body is sealed under this row."""
+    number = row.kept.removeprefix("rq-")
+    is_number = number.isascii() and number.isdigit()
+    request = state.requests.get((row.tenant, int(number))) if is_number else None
+    key_scope = key_scope_of(request.encrypted_body) if request is not None else None
+    return request if key_scope is not None and key_scope.row == id else None
+
+
+def _workflow_of_request(request: ChangeRequest) -> str:
+    kind, _, name = request.thing.partition(" ")
+    return name if kind == "workflow" else ""
+
+
+def _may_have_others(state: State, tenant: str, request: ChangeRequest) -> bool:
+    """A call has the subjects of its inputs, and none of their items. Events and what is sent along may be anything."""
+    if request.operation == "putValue":
+        return False
+    workflow = state.workflows.get(key_of(tenant, _workflow_of_request(request)))
+    if workflow is None:
+        return True
+    known = [state.definitions[each.plan] for each in workflow.versions]
+    return any("for_each" in each.plan.step_types and has_item_subjects(each.payload) for each in known)
+
+
+def may_read(leader: Coordinator, workflow_id: str | None) -> bool:
+    """May the caller read the executions of a workflow? None: kept values."""
+    return leader.authorizer.may(Permission.READ, TENANT if workflow_id is None else workflow_of(workflow_id))
+
+
+async def find_locations(
+    leader: Coordinator, tenant: str, digest: bytes, after: bytes, limit: int
+) -> tuple[list[DataLocation], bytes | None]:
+    """What up to `limit` rows behind `after` lead to, oldest first, and where to go on. Raises Unavailable."""
+    rows, limit = leader.state.key_rows, min(limit, rows_per_query_max)
+    ids = rows.ids_for_subject(digest, after=after, limit=limit)
+    named = {id[:ROW_BYTES] for id in ids}
+    locations: dict[bytes, DataLocation] = {}
+    pending, seen = ids[::-1], set[bytes]()
+    while pending:  # as `KeyRows.reached`, in turns: a batch may feed any number of sub-workflows
+        id = pending.pop()
+        row = rows.get(id) if id not in seen else None
+        owner = row if row is None or len(id) == ROW_BYTES else rows.owner(id)
+        if row is None or owner is None or row.tenant != tenant:
+            continue
+        base, is_named = id[:ROW_BYTES], digest in split_digests(row.subjects)
+        if is_named and base not in named:  # it is on another page
+            continue
+        seen.add(id)
+        pending += rows.fed_by(id, row)
+        location = locations[base] = locations.get(base) or _location_of(leader, base, owner, digest)
+        if is_named and not location.is_hidden:
+            location.is_barred |= row.is_barred
+            location.classes |= _expiry_times(leader, owner, tuple(row.parts))
+        if len(seen) % rows_per_query_max == 0:
+            await asyncio.sleep(0)
+    await _look_in_history(leader, [each for each in locations.values() if each.execution])
+    return [locations[id] for id in sorted(locations)], _last_row_id(ids[-1]) if len(ids) == limit else None
+
+
+def _last_row_id(id: bytes) -> bytes:
+    """Where the rows of its execution end."""
+    return id[:ROW_BYTES] + LAST[ROW_BYTES:]
+
+
+def _location_of(leader: Coordinator, id: bytes, row: KeyRow, digest: bytes) -> DataLocation:
+    state = leader.state
+    request = change_request_of(state, id, row)
+    workflow = row.workflow if request is None else _workflow_of_request(request)
+    if not may_read(leader, None if row.kept and not workflow else workflow):
+        return DataLocation(id, is_hidden=True)
+    location = DataLocation(
+        id,
+        execution=execution_of(id, row),
+        kept=row.kept,
+        workflow=workflow,
+        since=row.ended,
+        classes=_expiry_times(leader, row, row.classes),
+        erased=row.erased,
+        hosts=row.hosts,
+        is_shared=ownership_of(state.key_rows, id, digest) != "own",
+    )
+    if request is not None:
+        location.is_call, location.presence, location.since = True, "live", request.at
+        location.classes = dict.fromkeys(row.classes, 0.0)
+        location.is_shared |= _may_have_others(state, row.tenant, request)
+    elif row.kept:
+        if row.users and (entry := kv_table(state).get((row.tenant, row.kept))) is not None:
+            location.presence, location.since = "live", entry.changed_at
+    elif (x := state.executions.get(location.execution)) is not None:
+        location.presence, location.since = "live", x.created_at
+        location.letters = sum(1 for _ in state.deadletters.of_execution(x.id))
+    elif (ended := leader.stores.ended_in_memory(location.execution)) is not None:
+        location.presence, location.since = "ended", ended.execution.created_at
+    return location
+
+
+def _expiry_times(leader: Coordinator, row: KeyRow, names: tuple[str, ...]) -> dict[str, float]:
+    times = dict.fromkeys(names, 0.0)
+    for name in () if row.users else names:
+        known = leader.state.classes.named(row.tenant, name)
+        if known is not None and known.keep_s is not None:
+            times[name] = row.ended + known.keep_s
+    return times
+
+
+async def _look_in_history(leader: Coordinator, locations: list[DataLocation]) -> None:
+    missing = [each for each in locations if each.presence == "in_backups"]
+    if not missing:
+        return
+    ids = [each.execution for each in missing]
+    found = await leader.stores.read_history(lambda history: history.accepted_at(ids))
+    for location in missing:
+        if location.execution in found:
+            location.presence, location.since = "ended", found[location.execution]
+        else:
+            require_complete_history(leader)
+
+
+def require_complete_history(leader: Coordinator) -> None:
+    """Raises Unavailable where an answer would lack executions without saying so."""
+    if not leader.history_complete:
+        raise Unavailable("the leader copies the history from another node; ask again in a moment")

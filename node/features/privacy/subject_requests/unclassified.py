@@ -1,0 +1,207 @@
+"""Personal data where no mark is: the search for one subject in everything, and the check of a sample for anybody's.
+
+Both tell places and counts, never values, and open nothing that has a class.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from node.api.responses.problems import invalid_value
+from node.api.shared.queries import ListWorkflows
+from node.caller import acting_as, current_caller
+from node.features.privacy.subject_requests.execution_values import LocatedValue, place_text
+from node.features.privacy.subject_requests.pii_patterns import PiiEvidence, PiiPattern, find_pii
+from node.features.privacy.subject_requests.queries import GetKvValues, ListExecutionIds
+from node.features.privacy.subject_requests.reader import SubjectDataReader, is_masked, process_value
+from node.features.privacy.subject_requests.value_stream import iter_texts
+from node.values.references import array_of, find_references, text_element
+
+searched_max: Final = 5000
+"""Executions and kept values of one page of a search, or of one check."""
+search_s_max: Final = 3.0
+"""Then a page ends behind the execution that it is at."""
+check_s_max: Final = 20.0
+checked_chars_max: Final = 64 * 1024
+"""Of one value: its beginning."""
+checked_workflows_max: Final = 500
+checked_fields_max: Final = 20_000
+"""For which a check weighs numbers; further ones share one count for each place."""
+_EXAMPLES: Final = 5
+_IDS_PAGE_SIZE: Final = 200
+_KV_CURSOR_PREFIX: Final = "kept:"
+
+
+class ValuePlace(NamedTuple):
+    """Of values, in all executions of a workflow; or all kept values."""
+
+    workflow_id: str
+    place: str
+    name: str
+
+    def as_object(self, ids: dict[str, None]) -> dict[str, Any]:
+        """With the executions or keys that have something there."""
+        text = place_text(self.place, self.name)
+        return {**self._asdict(), "text": text, "count": len(ids), "examples": list(ids)[:_EXAMPLES]}
+
+
+class _Scanner:
+    """Shows unmarked values to `look`, with their place and their execution or key, until it has had its share."""
+
+    def __init__(
+        self, reader: SubjectDataReader, visit: Callable[[ValuePlace, str, bytes], None], seconds: float
+    ) -> None:
+        self._reader = reader
+        self._visit = visit
+        self._now = asyncio.get_running_loop().time
+        self._deadline = self._now() + seconds
+        self.counts = {"executions": 0, "kept_values": 0, "hidden": 0}
+
+    @property
+    def is_exhausted(self) -> bool:
+        return sum(self.counts.values()) >= searched_max or self._now() >= self._deadline
+
+    async def scan_kv(self, after: str) -> str | None:
+        """Some kept values behind a key; the last key, None if there are none."""
+        pieces = await self._reader.node.call_leader(GetKvValues(after))
+        for piece in pieces:
+            with_key = replace(piece, value=array_of([text_element(piece.name), piece.value]))
+            await self._scan_value(ValuePlace("", "kept", ""), piece.name, with_key)
+            await asyncio.sleep(0)
+        self.counts["kept_values"] += len(pieces)
+        return pieces[-1].name if pieces else None
+
+    async def scan_executions(self, ids: list[str]) -> int | None:
+        """The number of the one behind which it has stopped; None: it has seen all."""
+        async for execution, is_last in self._reader.execution_values(ids):
+            for piece in execution.pieces:
+                if piece.place != "dead_letter":  # its error is a piece too
+                    await self._scan_value(
+                        ValuePlace(execution.workflow, piece.place, piece.name), execution.id, piece
+                    )
+            self.counts["hidden"] += execution.is_hidden
+            if is_last and execution.status:
+                self.counts["executions"] += 1
+                if self.is_exhausted:
+                    return execution.number
+        return None
+
+    async def _scan_value(self, place: ValuePlace, id: str, piece: LocatedValue) -> None:
+        if is_masked(piece.value):
+            return
+        visit, reader = partial(self._visit, place, id), self._reader
+        await process_value(visit, await reader.unclassified(piece.value))
+        for reference in find_references(piece.value):
+            if (value := await reader.unclassified_payload(reference)) is not None:
+                await process_value(visit, value)
+
+
+async def search_for_subject(
+    reader: SubjectDataReader, contains_subject: Callable[[str], bool], cursor: str | None
+) -> dict[str, Any]:
+    """One page: executions, newest first, and then kept values. Raises ApiError."""
+    if cursor and not cursor.startswith(_KV_CURSOR_PREFIX) and not cursor.isdigit():
+        raise invalid_value("cursor", "is none of a search")
+    found: dict[ValuePlace, dict[str, None]] = defaultdict(dict)
+
+    def visit(place: ValuePlace, id: str, value: bytes) -> None:
+        if contains_subject(place.name) or any(contains_subject(text) for _, text in iter_texts(value)):
+            found[place][id] = None
+
+    scanner = _Scanner(reader, visit, search_s_max)
+    cursor = cursor or ""
+    while True:
+        if cursor.startswith(_KV_CURSOR_PREFIX):
+            last = await scanner.scan_kv(cursor.removeprefix(_KV_CURSOR_PREFIX))
+            cursor = None if last is None else _KV_CURSOR_PREFIX + last
+        else:
+            listed, more = await reader.node.call_leader(
+                ListExecutionIds(None, cursor or None, _IDS_PAGE_SIZE)
+            )
+            cursor = str(await scanner.scan_executions([id for id, _ in listed]) or more or _KV_CURSOR_PREFIX)
+        if cursor is None or scanner.is_exhausted:
+            break
+    places = [place.as_object(ids) for place, ids in sorted(found.items())]
+    return {"places": places, **scanner.counts, "cursor": cursor}
+
+
+async def detect_pii(reader: SubjectDataReader, workflow_id: str | None, sample: int) -> dict[str, Any]:
+    """Of the newest `sample` executions of one workflow; or of each, and of kept values."""
+    evidence_by_field: dict[tuple[ValuePlace, PiiPattern, str], tuple[PiiEvidence, dict[str, None]]] = (
+        defaultdict(lambda: (PiiEvidence(), {}))
+    )
+
+    def visit(place: ValuePlace, id: str, value: bytes) -> None:
+        left = checked_chars_max
+        for field, text in iter_texts(value):
+            for match in find_pii(field or place.name, text):
+                evidence, ids = evidence_by_field[
+                    place, match.pattern, field if len(evidence_by_field) < checked_fields_max else ""
+                ]
+                evidence.add(match)
+                if match.is_valid:
+                    ids[id] = None
+            if (left := left - len(text)) <= 0:
+                return
+
+    await asyncio.to_thread(lambda: list(find_pii("", "0" * 9)))  # the import takes a while
+    scanner = _Scanner(reader, visit, check_s_max)
+    workflows, is_all = await _workflows(reader) if workflow_id is None else ({workflow_id: []}, True)
+    for workflow, ids in workflows.items():  # each by itself: a busy one would crowd out the others
+        if workflow and len(ids) < sample:
+            ids = [
+                id for id, _ in (await reader.node.call_leader(ListExecutionIds(workflow, None, sample)))[0]
+            ]
+        await scanner.scan_executions(ids[:sample])
+        if scanner.is_exhausted:
+            break
+    key = None if workflow_id else ""
+    while key is not None and not scanner.is_exhausted:
+        key = await scanner.scan_kv(key)
+    found: dict[tuple[ValuePlace, PiiPattern], dict[str, None]] = defaultdict(dict)
+    for (place, pattern, _), (evidence, matching_ids) in evidence_by_field.items():
+        if evidence.is_enough:
+            found[place, pattern] |= matching_ids
+    places = [
+        _finding(place, pattern, matching_ids) for (place, pattern), matching_ids in sorted(found.items())
+    ]
+    return {"places": places, **scanner.counts, "complete": is_all and not scanner.is_exhausted}
+
+
+async def _workflows(reader: SubjectDataReader) -> tuple[dict[str, list[str]], bool]:
+    """Those that are registered or have run of late, with ids of their newest executions; whether these are all."""
+    ask, caller = reader.node.call_leader, current_caller()
+    found: dict[str, list[str]] = {}
+    for id, workflow in (await ask(ListExecutionIds(None, None, checked_workflows_max)))[0]:
+        found.setdefault(workflow, []).append(id)
+    with acting_as(caller and replace(caller, asks="")):  # what is hidden is counted
+        registered, more = await ask(ListWorkflows(checked_workflows_max))
+    return found | {each.id: [] for each in registered if each.id not in found}, more is None
+
+
+def _finding(place: ValuePlace, pattern: PiiPattern, ids: dict[str, None]) -> dict[str, Any]:
+    finding = place.as_object(ids) | {"kind": pattern.name, "class": pattern.data_class}
+    if place.place == "kept":  # a key may be what was found
+        finding["examples"] = [
+            key for key in finding["examples"] if "@" not in key and not any(find_pii("", key))
+        ]
+    return finding | {"what_to_do": _advice(place, pattern.data_class)}
+
+
+def _advice(place: ValuePlace, name: str) -> str:
+    tag = f'"class": "{name}"'
+    if place.place == "kept":
+        return f"set it again with --class {name} and --subject; keep names out of keys"
+    if place.place in ("tag", "note"):
+        return f"a {place.place} cannot be marked: keep personal data out of it"
+    if place.place == "input":
+        return f"give the input {tag}"
+    if place.place == "signal":
+        return f"give the step that waits for it {tag}"
+    return f"mark what the step reads, or give it {tag}"

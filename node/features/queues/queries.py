@@ -1,0 +1,122 @@
+"""What is asked about queues and circuit breakers, and done to them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.leader.reads.why import queue_views
+from node.coordinator.leader.scheduling.pool_demand import PoolDemand
+from node.coordinator.operations import (
+    BreakerView,
+    ForcedState,
+    QueueDemand,
+    QueueDemandInRegions,
+    QueueView,
+    QueueViewInRegions,
+)
+from node.coordinator.run import commands as c
+from node.errors import Conflict, NotFound, Unavailable
+from node.tenants import may_see
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class ListQueues(Query[list[QueueView]], frozen=True):
+    """Queues with something in them, paused ones, and those that workers name."""
+
+    method = "engine.queues"
+    asked_by = "any node"
+    read_as = list[QueueViewInRegions]
+
+    async def execute(self, leader: Coordinator) -> list[QueueView]:
+        return queue_views(leader.state, leader.leader.scheduler)
+
+
+class GetQueueDemand(Query[list[QueueDemand]], frozen=True):
+    """How much work there is for how many runners: all queues together (name ""), then each one, `queue` too."""
+
+    method = "engine.demand"
+    asked_by = "any node"
+    read_as = list[QueueDemandInRegions]
+    is_bare = True
+    queue: str | None = None
+
+    async def execute(self, leader: Coordinator) -> list[QueueDemand]:
+        _check_demand_known(leader)
+        return leader.leader.demand.views(leader.cluster_clock.now(), also=self.queue)
+
+
+class GetPoolDemand(Query[PoolDemand], frozen=True):
+    """What runs and waits, by what it needs of a node; and what each node has."""
+
+    method = "engine.work"
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator) -> PoolDemand:
+        _check_demand_known(leader)
+        return leader.leader.pool_demand.snapshot()
+
+
+def _check_demand_known(leader: Coordinator) -> None:
+    if not leader.leader.demand.is_known:
+        raise Unavailable("this node has just begun to lead: not every worker has told yet how busy it is")
+
+
+class SetQueuePaused(Mutation[list[QueueView]], frozen=True, tag=31):
+    """Hand out nothing of a queue, or do again; what runs goes on. Conflict when it is not paused."""
+
+    asked_by = "any node"
+    read_as = list[QueueViewInRegions]
+    queue: str
+    on: bool = True
+    by: str = ""
+    reason: str = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> list[QueueView]:
+        by, claimed_by = leader.caller_names(self.by)
+        size = len(by) + len(claimed_by) + len(self.reason) + len(self.queue)
+        try:
+            await leader.propose(c.PauseQueue(self.queue, self.on, by, self.reason, claimed_by), size=size)
+        except Conflict:
+            if not in_doubt:
+                raise
+        return queue_views(leader.state, leader.leader.scheduler)
+
+
+class ListBreakers(Query[list[BreakerView]], frozen=True):
+    """Circuit breakers that are not closed, are forced, or have counted calls lately."""
+
+    method = "engine.breakers"
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator) -> list[BreakerView]:
+        return _breakers(leader)
+
+
+class ForceBreakerState(Mutation[list[BreakerView]], frozen=True, tag=60):
+    """Keep a breaker open or closed until it is `auto` again. NotFound when it is none of ListBreakers."""
+
+    asked_by = "any node"
+    id: str
+    state: ForcedState
+    by: str = ""
+    reason: str = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> list[BreakerView]:
+        await leader.read_barrier()
+        name = leader.leader.breakers.name_for(self.id)
+        if name is None or not may_see(name.tenant):
+            raise NotFound(f"no breaker {self.id} is open, forced or counting calls")
+        by, claimed_by = leader.caller_names(self.by)
+        command = c.ForceBreaker(
+            name.tenant, name.step_type, name.destination, self.state, by, self.reason, claimed_by
+        )
+        size = len(by) + len(claimed_by) + len(self.reason) + len(name.destination)
+        await leader.propose(command, size=size)
+        return _breakers(leader)
+
+
+def _breakers(leader: Coordinator) -> list[BreakerView]:
+    return [view for view in leader.leader.breakers.views() if may_see(view.tenant)]

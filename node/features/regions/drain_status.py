@@ -1,0 +1,58 @@
+"""How far the drain of a region is."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from node.coordinator.state.cluster.regions import members_in
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class RegionDrainView(Struct, frozen=True, array_like=True):
+    """A region's drain. Times are Unix seconds."""
+
+    region: str
+    draining: bool
+    since: float | None = None
+    by: str = ""
+    drained: bool = False  # draining, it does not lead, and no task is left
+    leads: bool = False
+    tasks_left: int | None = None  # None: nobody leads, so nobody counts
+    steps_waiting: int | None = None  # that may run nowhere else, and wait for `undrain`
+    detail: str = ""  # all that, in words
+
+
+def drain_view(node: Coordinator, region: str) -> RegionDrainView:
+    """As this node knows it."""
+    row = node.state.regions.drained.get(region)
+    if row is None:
+        return RegionDrainView(region, False)
+    if not node.is_leading:
+        return RegionDrainView(
+            region, True, row.since, row.by, detail="nobody who leads has told how far it is"
+        )
+    leader = node.leader
+    region_nodes = {member.id for member in members_in(node.members(), region)}
+    leads = leader.placement.latencies.region == region
+    workers = [worker for id, worker in leader.scheduler.workers.items() if id in region_nodes]
+    left = sum(len(worker.running) for worker in workers)
+    is_counted = leader.takeover is None or not leader.takeover.awaited & region_nodes
+    waiting = leader.placement.waiting_for(region)
+    details = [
+        "the leader is still there" if leads else "the leader is elsewhere",
+        f"{_count(left, 'task')} left"
+        if is_counted
+        else "its nodes have yet to tell the new leader their tasks",
+    ]
+    if waiting:
+        details.append(f"{_count(waiting, 'step')} that can run nowhere else will wait until it is undrained")
+    is_done = is_counted and not leads and not left
+    return RegionDrainView(region, True, row.since, row.by, is_done, leads, left, waiting, "; ".join(details))
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number or 'no'} {noun}{'s' * (number > 1)}"

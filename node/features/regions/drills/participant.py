@@ -1,0 +1,85 @@
+"""On every node: it falls silent when the leader of its region's drill says so, and speaks again (words.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+import msgspec
+
+from node import clocks
+from node.cluster.regions.simulated_partition import SimulatedPartition
+from node.features.regions.drills.protocol import DrillMessage, DrillResponse, IsolationLease, tasks_told_max
+from node.peers import TrafficClass
+from node.worker.messages import TaskKey
+
+log = logging.getLogger(__name__)
+
+
+class DrillParticipant:
+    """Nothing of it is stored: a node that restarts speaks, until it is told anew."""
+
+    def __init__(
+        self,
+        silence: SimulatedPartition,
+        region: str,
+        term: Callable[[], int],
+        clock: Callable[[], float] = clocks.elapsed,
+    ) -> None:
+        """`term`: the newest of which this node knows a leader."""
+        self._silence = silence
+        self._region = region
+        self._term = term
+        self._clock = clock
+        self._lease = IsolationLease()
+        self._tasks: list[TaskKey] = []
+        self._timer: asyncio.TimerHandle | None = None
+
+    async def handle_message(self, payload: bytes) -> bytes:
+        """Raises ValueError."""
+        try:
+            message = msgspec.msgpack.decode(payload, type=DrillMessage)
+        except (msgspec.MsgspecError, RecursionError) as error:
+            raise ValueError(str(error)) from None
+        if not message.is_within_bounds:
+            raise ValueError("its times are out of bounds")
+        if message.kind != "speak" and (not self._region or message.region != self._region):
+            raise ValueError("it is for another region")
+        lease = self._lease
+        if message.kind == "be_silent" and not lease.is_silent and message.term < self._term():
+            raise ValueError("it is of an earlier leader")  # the later one may be this node, with writes out
+        lease.receive(message, self._clock())
+        self._check_lease()  # its end is timed before it begins, whatever becomes of that
+        if lease.is_silent and not self._silence.reason:
+            self._tasks = self._silence.begin(message.inside, f"is silent for a drill of {self._region}")
+            fields = {"event": "drill.silent", "region": self._region, "for_s": round(message.left_s)}
+            log.warning("this node falls silent for a drill of its region", extra=fields)
+        tasks = self._tasks if message.wants_tasks else []
+        response = DrillResponse(
+            lease.is_silent,
+            lease.why_not,
+            tuple(tasks[:tasks_told_max]),
+            max(len(tasks) - tasks_told_max, 0),
+            tuple(self._silence.connected_peers(TrafficClass.TASK)) if message.kind == "speak" else (),
+        )
+        return msgspec.msgpack.encode(response)
+
+    def _check_lease(self) -> None:
+        self.close()
+        lease, now = self._lease, self._clock()
+        lease.check_expiry(now)
+        if lease.is_silent:
+            wait_s = min(lease.expires_at - now, clocks.RECHECK_S)
+            self._timer = asyncio.get_running_loop().call_later(wait_s, self._check_lease)
+        elif self._silence.reason:
+            self._tasks = []
+            self._silence.end()
+            fields = {"event": "drill.speaks", "region": self._region, "why": lease.why_not}
+            log.warning("this node speaks again after a drill of its region", extra=fields)
+
+    def close(self) -> None:
+        """Look no more."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None

@@ -1,0 +1,104 @@
+"""What the leader of a drill finds in its state and its scheduler, in words."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TYPE_CHECKING
+
+from node.cluster.regions.survival import RegionVote, fatal_regions
+from node.coordinator.state.cluster.members import ClusterMember
+from node.coordinator.state.cluster.regions import Drill
+from node.coordinator.state.state import AttemptKey, State, scope_at
+from node.features.regions.drills.phases import format_node_ids
+from node.sites import site_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+def why_not_survived(
+    region: str, members: Iterable[ClusterMember], voters: Collection[str], working: Collection[str]
+) -> str:
+    """Were the region lost now; "": it would be."""
+    sites = {member.id: site_of(member.labels) for member in members}
+    votes = {
+        id: RegionVote(sites[id].region, id in working, sites[id].is_witness)
+        if id in sites
+        else RegionVote("", False)
+        for id in voters
+    }
+    if region not in fatal_regions(votes.values()):
+        return ""
+    elsewhere = {id: vote for id, vote in votes.items() if vote.region != region}
+    left, needed = sum(vote.is_working for vote in elsewhere.values()), len(votes) // 2 + 1
+    failing = sorted(id for id, vote in elsewhere.items() if not vote.is_working)
+    if left >= needed:
+        text = "only witnesses would be left, and they do not lead"
+    else:
+        text = f"{left} of {len(votes)} voters would be left, and {needed} are needed"
+    remedy = (
+        f"Bring {format_node_ids(failing)} back first"
+        if failing
+        else "`thaiyyal-node regions` says what is missing"
+    )
+    return f"{text}. {remedy}"
+
+
+def failure_elsewhere(drill: Drill, state: State, connected: Collection[str]) -> str:
+    """What has failed in other regions since the drill was asked for. `linked`: the voters that the leader reaches."""
+    members = state.membership.members
+    for id in drill.relied_on:
+        member = members.get(id)
+        if member is None:
+            return f"voter {id} was removed"
+        if not member.up or id not in connected:
+            return f"voter {id} of {site_of(member.labels).region or 'no region'} has failed"
+    up = {site_of(member.labels).region for member in members.values() if member.up}
+    lost = [region for region in drill.regions_before if region not in up]
+    return f"no node of {lost[0] or 'those without a region'} is up" if lost else ""
+
+
+def pending_cluster_change(state: State) -> str:
+    """One that needs a word of every member."""
+    trust = state.membership.trust
+    for what, ring in (("the CA", trust.authority), ("gossip's keys", trust.gossip)):
+        if ring.next or ring.before:
+            return f"the end of the replacement of {what}"
+    return ""
+
+
+def pending_write(node: Coordinator, among: Collection[str] | None = None) -> str:
+    """A write that one of these workers has (None: any), or had while its outcome is not committed. The drill's next
+    command could pass that outcome, if it is big or the log has refused it once, and a new leader would take the write
+    for one that has never begun (leader/takeover.py)."""
+    leader = node.leader
+    if leader.takeover is not None:
+        return "the reports of all workers to the new leader"
+    for worker, key, ready in leader.scheduler.all_running():
+        if ready.program.writes[key[1]] and (among is None or worker.id in among):
+            return f"{_describe_step(node.state, key)} on {worker.id}"
+    for key in (
+        leader.proposer.pending_outcomes() if among is None else leader.proposer.pending_outcomes_from(among)
+    ):
+        x = node.state.executions.get(key[0])
+        if x is not None and node.state.definitions[x.plan].program.writes[key[1]]:
+            return f"the outcome of {_describe_step(node.state, key)}"
+    return ""
+
+
+def count_unreported_tasks(node: Coordinator, tasks: Iterable[AttemptKey]) -> int:
+    """Those of a silent node's tasks whose outcome has not reached the leader: they run again."""
+    state, reported, count = node.state, node.leader.proposer.pending_outcomes(), 0
+    for key in set(tasks) - reported:
+        x = state.executions.get(key[0])
+        scope = None if x is None else scope_at(x, state.definitions[x.plan].program, key[1], key[2])
+        count += scope is not None and key[1] in scope.attempts
+    return count
+
+
+def _describe_step(state: State, key: AttemptKey) -> str:
+    x = state.executions.get(key[0])
+    if x is None:
+        return f"a step of execution {key[0]}, which has ended,"
+    program = state.definitions[x.plan].program
+    return f"step {program.last_steps[key[1]]} of execution {x.id}"

@@ -1,0 +1,150 @@
+"""What a node finds out for the overview: from the leader, or by itself when none answers soon."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.cluster.admin import ClusterAdmin
+from node.cluster.background import NodeContext
+from node.cluster.regions.latency import LatencyTable, build_latency_table
+from node.cluster.regions.survival import RegionVote, fatal_regions
+from node.cluster.rpc.leader_client import LeaderClient
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.errors import NotLeader, OutcomeUnknown, Unavailable
+from node.features.regions.overview.summary import (
+    RegionNode,
+    RegionObservations,
+    RegionsOverview,
+    build_overview,
+)
+from node.features.regions.queries import region_operations
+from node.sites import site_of
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+METHOD: Final = "admin.regions_seen"
+LEADER_TIMEOUT_S: Final = 3.0
+"""As for the members: the overview is most wanted when there is no leader."""
+
+_decode_observations: Final = msgspec.msgpack.Decoder(RegionObservations).decode
+
+
+class RegionCollector:
+    """Of one node, whatever its role. It works only when somebody asks."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.node_id = node.node_id
+        self.region = node.site.region
+        self._node = node
+        self._leader_client = LeaderClient(node.calls, node.watch)
+        if node.coordinator is not None:
+            node.calls.serve(METHOD, self._handle_request)
+
+    async def collect(self, admin: ClusterAdmin) -> tuple[RegionsOverview, RegionObservations]:
+        """Within PATIENCE_S, with a leader or without."""
+        leader_id = self._node.watch.leader_id
+        if leader_id not in (None, self.node_id) and self._node.level() < REGIONS_LEVEL:
+            # It may be of a release that knows nothing of regions: asking it would take all the patience.
+            known = RegionObservations(leader_id, self._own_round_trips())
+            return build_overview(await self._nodes(admin), known, None, here=self.region), known
+        nodes, observed, outlook = await asyncio.gather(
+            self._nodes(admin), self._from_leader(), admin.regions()
+        )
+        observed = observed or self._local_observations()
+        return build_overview(nodes, observed, outlook, here=self.region), observed
+
+    async def _nodes(self, admin: ClusterAdmin) -> list[RegionNode]:
+        try:
+            members = await admin.members()
+        except (Unavailable, NotLeader, OutcomeUnknown):
+            peers = [
+                RegionNode(each.id, site_of(each.meta.labels), each.state in ("alive", "suspect"), None)
+                for each in self._node.distances.others()
+            ]
+            return [RegionNode(self.node_id, self._node.site, True, None), *peers]
+        return [
+            RegionNode(each.id, site_of(each.labels), each.status == "up", each.vote in ("leader", "voter"))
+            for each in members
+        ]
+
+    async def _from_leader(self) -> RegionObservations | None:
+        try:
+            return _decode_observations(
+                await self._leader_client.call(METHOD, b"", patience_s=LEADER_TIMEOUT_S, repeatable=True)
+            )
+        except (Unavailable, NotLeader, OutcomeUnknown):
+            return None
+
+    async def _handle_request(self, sender: str, payload: bytes) -> bytes:
+        leader, distances = self._node.coordinator, self._node.distances
+        assert leader is not None, "only a node with a log is asked"
+        await leader.read_barrier()
+        table = await distances.table()
+        if not leader.is_leading:
+            raise NotLeader(f"{self.node_id} does not lead any more")
+        observed = replace(
+            _stored_observations(leader),
+            leader_id=self.node_id,
+            round_trips_s=table,
+            commit_s=distances.commit_s(),
+            tasks_per_s=leader.leader.demand.per_s_by_region(self.region),
+        )
+        return msgspec.msgpack.encode(observed)
+
+    def _local_observations(self) -> RegionObservations:
+        replica = self._node.coordinator
+        observed = RegionObservations() if replica is None else _stored_observations(replica)
+        # What a running one was doing when the last entry came is no longer so.
+        drills = [replace(each, detail="") if each is observed.drill else each for each in observed.drills]
+        is_silent = bool(self._node.simulated_partition.reason)
+        return replace(observed, round_trips_s=self._own_round_trips(), drills=drills, is_silent=is_silent)
+
+    def _own_round_trips(self) -> LatencyTable:
+        distances = self._node.distances
+        others = {site_of(each.meta.labels).region for each in distances.others()} - {self.region}
+        row = {other: took_s for other in others if (took_s := distances.to_region(other)) is not None}
+        return build_latency_table({**{other: {} for other in row}, self.region: row})
+
+    def figures(self) -> Mapping[str, Any]:
+        """For the metrics; nothing without regions. Round trips are each node's own: a scrape asks nobody."""
+        distances, leader = self._node.distances, self._node.coordinator
+        if not self.region and not distances.is_spread:
+            return {}
+        own = self._own_round_trips()[self.region]
+        figures: dict[str, Any] = {"round_trips_s": {(self.region, to): took_s for to, took_s in own.items()}}
+        if leader is None or not leader.is_leading:
+            return figures
+        regions, voters = leader.state.regions, self._node.voters()
+        sites = [(member, site_of(member.labels)) for member in leader.members()]
+        votes = [
+            RegionVote(site.region, member.up, site.is_witness)
+            for member, site in sites
+            if member.id in voters
+        ]
+        up: Counter[str] = Counter()
+        for member, site in sites:
+            up[site.region] += member.up
+        return figures | {
+            "loss_survived": not fatal_regions(votes),
+            "nodes_up": up,
+            "drill": regions.drill is not None,
+            "away": {
+                name: name in regions.drained or (regions.drill is not None and regions.drill.region == name)
+                for name in up
+            },
+            "commit_s": distances.commit_s(),
+        }
+
+
+def _stored_observations(replica: Coordinator) -> RegionObservations:
+    operations = region_operations(replica)
+    return RegionObservations(
+        home=replica.state.regions.home.region, drains=operations.drains, drills=operations.drills
+    )

@@ -1,0 +1,96 @@
+"""What people ask the leader to do with a region, and how far that is."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from node.caller import resolve_actor
+from node.cluster.rpc.queries import Mutation, OnceKey, Query
+from node.coordinator.state.cluster.regions import Drill, drill_s_max, drill_s_min
+from node.coordinator.state.feature_levels import REGIONS_LEVEL
+from node.errors import NotFound, Problem, RequestInvalid, Unavailable
+from node.features.regions import state
+from node.features.regions.drain_status import RegionDrainView, drain_view
+from node.features.regions.drills.controller import drill_controller_of
+from node.features.regions.drills.views import DrillView, drill_view
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class RegionOperations(Struct, frozen=True, array_like=True):
+    """What is done with regions."""
+
+    drains: list[RegionDrainView]  # of the drained ones, by name
+    drills: list[DrillView]  # newest first; only the first may run
+
+
+def region_operations(leader: Coordinator) -> RegionOperations:
+    """Also of a replica that does not lead: it knows the rows, and not how far things are."""
+    regions = leader.state.regions
+    return RegionOperations(
+        [drain_view(leader, region) for region in sorted(regions.drained)],
+        [drill_view(leader, drill) for drill in reversed(regions.drills.values())],
+    )
+
+
+class GetRegionOperations(Query[RegionOperations], frozen=True, tag=1):
+    """Drains and drills."""
+
+    method = "engine.region_doings"
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator) -> RegionOperations:
+        return region_operations(leader)
+
+
+class DrainRegionMutation(Mutation[RegionDrainView], frozen=True, tag=461):
+    """The same again changes nothing, and tells how far it is. Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    region: str
+    on: bool = True
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> RegionDrainView:
+        await leader.propose(state.DrainRegion(self.region, self.on, resolve_actor()[0]))
+        return drain_view(leader, self.region)
+
+
+class StartDrillMutation(Mutation[DrillView], frozen=True, tag=462):
+    """Answered when it is being prepared. Raises RequestInvalid, NotFound, Conflict."""
+
+    asked_by = "any node"
+    region: str
+    for_s: float
+    operation: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:
+        leader.check_level(REGIONS_LEVEL)
+        if not drill_s_min <= self.for_s <= drill_s_max:
+            text = f"a drill lasts {drill_s_min:g} s to {drill_s_max / 60:g} min, not {self.for_s:g} s"
+            raise RequestInvalid(text, problems=[Problem("for_s", text)])
+        controller = drill_controller_of(leader)
+        if controller is None:
+            raise Unavailable("the node that leads is starting or stopping; ask again")
+        return drill_view(
+            leader, await controller.start(self.region, self.for_s, resolve_actor()[0], self.operation)
+        )
+
+
+class StopDrillMutation(Mutation[DrillView], frozen=True, tag=463):
+    """Answered when the nodes of the region are to speak again. Raises NotFound."""
+
+    asked_by = "any node"
+    region: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> DrillView:
+        try:
+            drill: Drill = await leader.propose(state.StopDrill(self.region, resolve_actor()[0]))
+        except NotFound:
+            last = leader.state.regions.last_drill
+            if not in_doubt or last is None or last.region != self.region:
+                raise
+            drill = last
+        return drill_view(leader, drill)

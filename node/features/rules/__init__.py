@@ -1,1 +1,0 @@
-"""Rules of access in Cedar, and roles that are given for a time."""

@@ -1,1 +1,0 @@
-"""Workflows that start by themselves: at due times, by events and hooks."""

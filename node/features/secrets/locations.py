@@ -1,0 +1,59 @@
+"""Where a linked secret lives: `STORE:PATH`, or `STORE:PATH#FIELD`. Pure.
+
+Tenants write these, and nodes follow them with the operator's means. So a path is plain names between slashes: it leads
+nowhere up, is no option of a program, and has no part of an address in it.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+
+from node.errors import RequestInvalid
+from node.worker.broker.secret_stores import STORE_NAME
+
+place_chars_max: Final = 512
+ALL_FIELDS: Final = "*"
+VAULT_SYSTEM_MOUNTS: Final = frozenset({"sys", "auth", "identity", "cubbyhole"})
+
+_INVALID_CHAR: Final = re.compile(r"[^A-Za-z0-9_.@+=:,/-]")
+_FIELD: Final = re.compile(r"\*|[^\s#*]{1,200}")
+
+
+class SecretLocation(NamedTuple):
+    """`field`: the only one that is wanted, or ALL_FIELDS of a text in JSON; "": the secret as the store has it."""
+
+    store: str
+    path: str
+    field: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.store}:{self.path}" + (f"#{self.field}" if self.field else "")
+
+
+def parse_secret_location(text: str) -> SecretLocation:
+    """Raises RequestInvalid. The text is never repeated: it may be the secret, given by mistake."""
+    store, colon, rest = text.partition(":")
+    path, mark, field = rest.partition("#")
+    if len(text) > place_chars_max:
+        problem = f"the place has {len(text)} characters (limit: place_chars_max={place_chars_max})"
+    elif not colon or not STORE_NAME.fullmatch(store) or not path:
+        problem = (
+            "a place is STORE:PATH, such as vault:database/creds/refunds, file:refund_db or command:shop/db"
+        )
+    elif mark and not (_FIELD.fullmatch(field) and field.isprintable()):
+        problem = "behind # stands the name of one field, or * for all fields of a text in JSON"
+    elif invalid := _INVALID_CHAR.search(path):
+        problem = f"a path has letters, digits and _ . @ + = : , - /, and no {invalid[0]!r}"
+    elif any(part in ("", ".") or part.startswith("..") for part in path.split("/")):
+        problem = (
+            "a path is names with one / between them, below what the node's operator has declared: "
+            "it has no / at its ends, no . and no .."
+        )
+    elif not (path[0].isalnum() or path[0] in "_."):
+        problem = "a path begins with a letter, a digit, _ or ."
+    elif store == "vault" and path.split("/")[0].lower() in VAULT_SYSTEM_MOUNTS:
+        problem = f"{path.split('/')[0]}/ is Vault's own, and holds no secrets for steps"
+    else:
+        return SecretLocation(store, path, field)
+    raise RequestInvalid(problem, code="secret_place_invalid")

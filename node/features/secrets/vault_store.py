@@ -1,0 +1,285 @@
+"""`vault:` stores: Vault and OpenBao. The node has no login there: each read is one of the step, by its token.
+
+    log in ──► which engine is it? ──► kv: read, log out
+                                  └──► others: shorten the login's life, read ──► renew both … log out
+
+Vault ends the leases of a login with it. So a node that dies leaves nothing for longer than `lease_s`, and logging out
+gives all back. Imported only where such a store is declared: hvac is an extra.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from typing import Any, Final
+
+import hvac
+import requests
+
+from node.authorization.evaluator import INLINE_WORKFLOW
+from node.authorization.step_evaluator import StepPrincipal
+from node.errors import ThaiyyalError
+from node.features.secrets.locations import VAULT_SYSTEM_MOUNTS
+from node.features.secrets.store import (
+    FetchedSecret,
+    SecretDenied,
+    SecretMissing,
+    SecretUnusable,
+    StoreOutage,
+    run_in_daemon_thread,
+    sanitize_message,
+)
+from node.worker.broker.secret_stores import VaultStore, fill_placeholders
+
+log = logging.getLogger("thaiyyal.secrets")
+
+renewals_max: Final = 16
+"""Requests of one store that renew or give back, at once; further ones wait."""
+
+_KV: Final = ("kv", "generic")
+_RETRYABLE_STATUSES: Final = (408, 412, 429, 472, 473)  # beside 5xx: a standby that is behind, a quota
+_KEYS_UNREACHABLE: Final = (
+    "fetching keys",
+    "error fetching jwks",
+    "error getting provider",
+    "keyset configuration error",
+)
+
+
+class VaultStoreReader:
+    """See store.Store."""
+
+    decides_by_step = True
+    wants_token = True
+
+    def __init__(self, name: str, config: VaultStore) -> None:
+        self.name = name
+        self.config = config
+        self.renewals = asyncio.Semaphore(renewals_max)
+
+    async def read(self, who: StepPrincipal, path: str, token: str) -> FetchedSecret:
+        if path.split("/")[0].lower() in VAULT_SYSTEM_MOUNTS:
+            raise _system_path_error()
+        return await run_in_daemon_thread(lambda: self._read(who, path, token))
+
+    def _read(self, who: StepPrincipal, path: str, token: str) -> FetchedSecret:
+        config = self.config
+        with contextlib.closing(_VaultSession(config)) as session:
+            role = fill_placeholders(
+                config.role, tenant=who.tenant, workflow=who.workflow or INLINE_WORKFLOW.name, step=who.step
+            )
+            login = session.log_in(role, token)
+            try:
+                fetched = self._read_as(session, path, is_renewable=bool(login.get("renewable")))
+            except (StoreOutage, ThaiyyalError) as error:
+                if not (isinstance(error, StoreOutage) and error.is_whole):
+                    session.log_out()
+                raise
+            if fetched.lease is None:
+                session.log_out()
+            return fetched
+
+    def _read_as(self, session: _VaultSession, path: str, *, is_renewable: bool) -> FetchedSecret:
+        mount = _required_object(session.request("GET", f"sys/internal/ui/mounts/{path}"), "data")
+        if mount.get("type") in _KV:
+            if (mount.get("options") or {}).get("version") != "2":
+                return FetchedSecret(_required_object(session.request("GET", path), "data"))
+            return FetchedSecret(
+                _required_object(
+                    _required_object(session.request("GET", _kv2_path(path, mount)), "data"), "data"
+                )
+            )
+        if _is_system_path(path, mount):
+            raise _system_path_error()
+        lease = _Lease(self, session.token, is_renewable)
+        if is_renewable:
+            try:
+                lease.renew(session)
+            except SecretDenied as error:
+                advice = "its role needs the policy `default`, by which a login is renewed and ended"
+                raise SecretDenied(f"{error.message}; {advice}") from None
+        body = session.request("GET", path)
+        value = _required_object(body, "data")
+        if not body.get("lease_id"):
+            return FetchedSecret(value)
+        lease.id = body["lease_id"] if body.get("renewable") else ""
+        return FetchedSecret(value, lease)
+
+
+class _Lease:
+    """A login, and what it has leased. It is in memory only."""
+
+    def __init__(self, store: VaultStoreReader, token: str, is_renewable: bool) -> None:
+        self._store = store
+        self._token = token
+        self._is_renewable = is_renewable  # a batch token is not, and cannot log out
+        self.id = ""  # of what can be renewed
+
+    def renew(self, session: _VaultSession) -> float:
+        """Both end `lease_s` from now, also where that is sooner than before. What was granted."""
+        seconds = self._store.config.lease_s
+        granted = [seconds]
+        if self._is_renewable:
+            body = session.request("POST", "auth/token/renew-self", increment=seconds)
+            granted.append(_required_object(body, "auth").get("lease_duration") or 1)
+        if self.id:
+            body = session.request("PUT", "sys/leases/renew", lease_id=self.id, increment=seconds)
+            granted.append(body.get("lease_duration") or 1)
+        return min(granted)
+
+    async def keep_alive(self) -> None:
+        pause_s = self._store.config.lease_s / 3
+        while True:
+            try:
+                pause_s = await self._call(self.renew) / 3
+            except StoreOutage as error:
+                self._warn("a lease cannot be renewed for now", error.text)
+                pause_s = min(pause_s, 2.0)
+            except ThaiyyalError as error:
+                self._warn("a lease is not renewed any more", error.message)
+                return
+            await asyncio.sleep(pause_s)
+
+    async def revoke(self) -> None:
+        try:
+            await self._call(self._end)
+        except (StoreOutage, ThaiyyalError) as error:
+            self._warn("a lease was not given back, and ends by its time", str(error))
+
+    def _end(self, session: _VaultSession) -> float:
+        try:
+            session.request("POST", "auth/token/revoke-self")
+        except SecretDenied:
+            if not self.id:
+                raise
+            session.request("PUT", "sys/leases/renew", lease_id=self.id, increment=1)
+        return 0.0
+
+    async def _call(self, work: Any) -> float:
+        def call() -> float:
+            with contextlib.closing(_VaultSession(self._store.config, self._token)) as session:
+                return float(work(session))
+
+        async with self._store.renewals:
+            return await run_in_daemon_thread(call)
+
+    def _warn(self, text: str, reason: str) -> None:
+        extra = {
+            "event": "secrets.lease_failed",
+            "store": self._store.name,
+            "reason": sanitize_message(reason, self.id),
+        }
+        log.warning(text, extra=extra)
+
+
+class _RejectPlainHttp(requests.adapters.HTTPAdapter):
+    def send(self, *_: Any, **__: Any) -> requests.Response:
+        raise StoreOutage("leads to an address without TLS: see to its `api_addr`", is_whole=True)
+
+
+class _VaultSession:
+    """Requests of one thread. Nothing of the node's environment counts: no VAULT_TOKEN, no proxy, no .netrc."""
+
+    def __init__(self, config: VaultStore, token: str = "") -> None:
+        self._config = config
+        self._session = requests.Session()
+        self._session.trust_env = False
+        self._session.verify = config.ca_file or True
+        if config.address.lower().startswith("https:"):  # a standby leads on, and the tokens would go along
+            self._session.mount("http://", _RejectPlainHttp())
+        self._adapter = hvac.adapters.RawAdapter(
+            base_uri=config.address,
+            token=token,
+            verify=self._session.verify,
+            timeout=config.timeout_s,
+            session=self._session,
+            namespace=config.namespace or None,
+            ignore_exceptions=True,
+        )
+
+    @property
+    def token(self) -> str:
+        return str(self._adapter.token)
+
+    def close(self) -> None:
+        self._session.close()
+
+    def log_in(self, role: str, jwt: str) -> dict[str, Any]:
+        fields = {"role": role} if role else {}
+        try:
+            login = _required_object(
+                self.request("POST", f"auth/{self._config.auth_path}/login", jwt=jwt, **fields), "auth"
+            )
+        except (SecretDenied, SecretMissing) as error:
+            message = sanitize_message(error.message, jwt)
+            if any(phrase in message for phrase in _KEYS_UNREACHABLE):
+                raise StoreOutage(f"cannot fetch the cluster's keys: {message}", is_whole=True) from None
+            raise SecretDenied(f"the step is not let in{f' as {role}' if role else ''}: {message}") from None
+        self._adapter.token = str(login.get("client_token"))
+        return login
+
+    def log_out(self) -> None:
+        with contextlib.suppress(StoreOutage, ThaiyyalError):  # then the login ends by its time
+            self.request("POST", "auth/token/revoke-self")
+
+    def request(self, method: str, path: str, **fields: Any) -> dict[str, Any]:
+        """Raises StoreAway, SecretDenied, SecretMissing, SecretUnusable."""
+        is_secret_path = not path.startswith(("auth/", "sys/"))
+        try:
+            response = self._adapter.request(method, f"v1/{path}", json=fields or None)
+        except requests.Timeout:
+            text = f"has not answered within {self._config.timeout_s:g} s"
+            raise StoreOutage(text, is_whole=not is_secret_path) from None
+        except requests.exceptions.SSLError:
+            raise StoreOutage("has no certificate that this node trusts (`ca_file`)", is_whole=True) from None
+        except OSError:  # those of requests too
+            raise StoreOutage("cannot be reached", is_whole=True) from None
+        status = response.status_code
+        try:
+            body = response.json() if response.content else {}
+        except (ValueError, RecursionError):
+            body = None
+        if not isinstance(body, dict):
+            if is_secret_path and status == 200:  # as `pki/ca/pem` does
+                raise SecretUnusable("what is at that path has no fields: Vault gives it as a file")
+            raise StoreOutage(f"answers {status}, and not as Vault does", is_whole=True)
+        if 200 <= status < 300:
+            return body
+        message = sanitize_message("; ".join(map(str, body.get("errors") or ())), self.token)
+        message = message.removeprefix("1 error occurred: * ")
+        if status == 503 and "sealed" in message:
+            raise StoreOutage("is sealed", is_whole=True)
+        if (
+            status >= 500 or status in _RETRYABLE_STATUSES
+        ):  # 500: of what stands behind one engine, such as its database
+            raise StoreOutage(f"answers {status}: {message}", is_whole=status > 500)
+        if status == 404:
+            raise SecretMissing(message or "there is nothing at that path")
+        raise SecretDenied(message or f"it answers {status}")
+
+
+def _required_object(body: dict[str, Any], name: str) -> dict[str, Any]:
+    found = body.get(name)
+    if not isinstance(found, dict):
+        raise SecretMissing("there is nothing at that path")
+    return found
+
+
+def _kv2_path(path: str, mount: dict[str, Any]) -> str:
+    """Written as for `vault kv get`, or with the `data/` of the API. A namespace may stand before the mount."""
+    before, at, rest = f"/{path}".partition(f"/{mount.get('path')}")
+    if not rest:
+        raise SecretMissing("that is an engine, and no secret in it")
+    return f"{before}{at}data/{rest.removeprefix('data/')}"[1:]
+
+
+def _is_system_path(path: str, mount: dict[str, Any]) -> bool:
+    """Also behind the name of a namespace."""
+    at = str(mount.get("path"))
+    before = f"/{path}/".partition(f"/{at}")[0]
+    return not VAULT_SYSTEM_MOUNTS.isdisjoint([at.split("/")[0], *before.split("/")])
+
+
+def _system_path_error() -> SecretDenied:
+    return SecretDenied("that path is Vault's own, and holds no secrets for steps")

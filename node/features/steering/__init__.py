@@ -1,1 +1,0 @@
-"""Why an execution waits; cancel, pause, retry, skip, fork, signal it."""

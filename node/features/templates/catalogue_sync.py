@@ -1,0 +1,258 @@
+"""From a source to a state of a catalogue that the cluster keeps: a process fetches and checks it, this node stores
+what has passed as payloads, and the leader is told."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import secrets
+import time
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node import helper_process
+from node.caller import Caller
+from node.cluster.background import NodeContext
+from node.coordinator.state.audit.audit_records import DONE, ReportedCall
+from node.errors import Conflict, NotFound, Overloaded, RequestInvalid, StorageFull, TooLarge
+from node.features.templates.egress import CatalogueEgress
+from node.features.templates.format.index import CatalogueRefused
+from node.features.templates.messages import (
+    CONTENTS,
+    FOLDER,
+    CatalogueFetched,
+    CatalogueFetchFailed,
+    CatalogueFetchJob,
+    CatalogueUnchanged,
+    FetchConnectRequest,
+    FromProcess,
+    message_bytes_max,
+)
+from node.features.templates.queries import (
+    AddCatalogueMutation,
+    CatalogueListing,
+    CheckCanAddCatalogue,
+    RecordCatalogueCheckMutation,
+    RenewCatalogueMutation,
+)
+from node.features.templates.state import Catalogue, CatalogueSource, Kind, StoredEdition
+from node.features.templates.storage import PackageFile, read_stored_file, store_file
+from node.framing import encode_frame
+
+log = logging.getLogger(__name__)
+
+fetch_s_max: Final = 600.0
+"""For fetching and checking one catalogue."""
+fetches_max: Final = 2
+"""At once on one node, and one of each owner: a server that drips keeps only the tenant waiting that has named it."""
+waiting_max: Final = 8
+"""That run or wait; one more is refused."""
+waiting_of_owner_max: Final = 4
+REFUSED: Final = "catalogue_refused"
+_PROBLEM_CHARS_MAX: Final = 1000
+
+_decode: Final = msgspec.msgpack.Decoder(FromProcess).decode
+
+
+class CatalogueSyncer:
+    """One for each node. `parts`: payloads of `sender`, a tenant, that make the zip file of a folder."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._slots = asyncio.Semaphore(fetches_max)
+        self._waiting: list[str] = []  # their owners
+        self._owner_locks: dict[str, asyncio.Lock] = {}
+
+    def is_busy_for(self, owner: str) -> bool:
+        """Would another fetch wait for one of theirs?"""
+        return owner in self._waiting
+
+    async def add(
+        self, owner: str, name: str, source: CatalogueSource, parts: Sequence[str], *, by: str
+    ) -> None:
+        """A source of the kind `http` is tried as Git first. Raises RequestInvalid, Conflict, Overloaded and what the
+        payload store does."""
+        if why := await self._node.call_leader(CheckCanAddCatalogue(owner, name)):
+            raise Conflict(why)
+        try:
+            async with self._fetch_slot(owner):
+                found = await self._fetch(owner, name, source, None, parts, source.tenant, is_brief=False)
+        except CatalogueRefused as error:
+            raise RequestInvalid(f"the catalogue {name} is not added: {error}", code=REFUSED) from None
+        assert found is not None, "only a brief look finds nothing"
+        row = Catalogue(replace(source, kind=found[0]), found[1], secrets.token_hex(8), by)
+        await self._node.call_leader(AddCatalogueMutation(owner, name, row))
+
+    async def refresh(self, listed: CatalogueListing, parts: Sequence[str], *, sender: str) -> None:
+        """Every file is read. Raises as `add`; the catalogue then says why."""
+        async with self._fetch_slot(listed.owner):
+            problem, _ = await self._renew(listed, parts, sender, is_brief=False)
+        if problem:
+            text = f"nothing is taken, and the catalogue {listed.name} stays as it was: {problem}"
+            raise RequestInvalid(text, code=REFUSED)
+
+    async def poll(self, listed: CatalogueListing) -> None:
+        """Its time has come. Raises ThaiyyalError, unless its row has been told."""
+        is_brief = not listed.row.problem and time.time() < listed.row.taken.edition.expires_at
+        async with self._fetch_slot(listed.owner):
+            problem, is_new = await self._renew(listed, (), listed.owner, is_brief=is_brief)
+        if is_new or problem not in ("", listed.row.problem):
+            me = Caller(f"node:{self._node.node_id}", listed.owner, "", "node")
+            self._node.report_audit_event(
+                ReportedCall(me, "refreshCatalogue", listed.name, REFUSED if problem else DONE)
+            )
+        if problem not in ("", listed.row.problem):
+            about = {"tenant": listed.owner, "catalogue": listed.name, "reason": problem}
+            log.warning("a catalogue stays as it was", extra={"event": "catalogues.refused", **about})
+
+    async def _renew(
+        self, listed: CatalogueListing, parts: Sequence[str], sender: str, *, is_brief: bool
+    ) -> tuple[str, bool]:
+        """(its problem, is something new?)"""
+        key, current, problem = (listed.owner, listed.name, listed.row.revision), listed.row.taken, ""
+        try:
+            found = await self._fetch(
+                listed.owner, listed.name, listed.row.source, current, parts, sender, is_brief=is_brief
+            )
+            if found is not None and replace(found[1], payloads=()) != replace(current, payloads=()):
+                await self._node.call_leader(RenewCatalogueMutation(*key, found[1]))
+                return "", True
+        except CatalogueRefused as error:
+            problem = str(error)
+        except (Conflict, Overloaded, StorageFull, TooLarge) as error:
+            problem = error.message
+        await self._node.call_leader(RecordCatalogueCheckMutation(*key, problem[:_PROBLEM_CHARS_MAX]))
+        return problem[:_PROBLEM_CHARS_MAX], False
+
+    @contextlib.asynccontextmanager
+    async def _fetch_slot(self, owner: str) -> AsyncIterator[None]:
+        if self._waiting.count(owner) >= waiting_of_owner_max:
+            text = f"{waiting_of_owner_max} catalogues of yours wait to be fetched by this node"
+            raise Overloaded(text, limit="waiting_of_owner_max", retry_after_s=5.0)
+        if len(self._waiting) >= waiting_max:
+            text = f"{waiting_max} catalogues wait to be fetched by this node"
+            raise Overloaded(text, limit="waiting_max", retry_after_s=5.0)
+        self._waiting.append(owner)
+        try:
+            async with self._owner_locks.setdefault(owner, asyncio.Lock()), self._slots:
+                yield
+        finally:
+            self._waiting.remove(owner)
+            if owner not in self._waiting:
+                del self._owner_locks[owner]
+
+    async def _fetch(
+        self,
+        owner: str,
+        name: str,
+        source: CatalogueSource,
+        known: StoredEdition | None,
+        parts: Sequence[str],
+        sender: str,
+        *,
+        is_brief: bool,
+    ) -> tuple[Kind, StoredEdition] | None:
+        """None: nothing is new. Raises CatalogueRefused, ThaiyyalError."""
+        egress = CatalogueEgress(self._node, name, source)
+        files = self._node.payloads.spool.absolute() / secrets.token_hex(16)
+        try:
+            job = CatalogueFetchJob(
+                kind="" if known is None and source.kind == "http" else source.kind,
+                address=source.address,
+                ref=source.ref,
+                key=source.key,
+                headers=await egress.auth_headers(),
+                rules=egress.rules,
+                proxies=self._node.worker.proxies,
+                now=time.time(),
+                files=str(files),
+                known=known.edition if known else None,
+                known_commit=known.commit if known else "",
+                is_brief=is_brief,
+            )
+            if source.kind == "folder":
+                await self._join_parts(parts, sender, Path(job.file(FOLDER)))
+            result = await _fetch_in_subprocess(job, egress)
+            if isinstance(result, CatalogueFetchFailed):
+                raise CatalogueRefused(egress.redact(result.why))
+            return (
+                (result.kind, await self._store(owner, job, result))
+                if isinstance(result, CatalogueFetched)
+                else None
+            )
+        except OSError as error:
+            raise StorageFull(f"it cannot be kept in the data directory: {error.strerror}") from error
+        finally:
+            egress.close()
+            await asyncio.to_thread(_remove, files)
+
+    async def _join_parts(self, parts: Sequence[str], sender: str, path: Path) -> None:
+        with path.open("wb") as file:
+            try:
+                for part in parts:
+                    async for chunk in read_stored_file(self._node.payloads, part, sender):
+                        await asyncio.to_thread(file.write, chunk)
+            except NotFound:
+                text = "a part of the folder is not stored (any more); send it again"
+                raise RequestInvalid(text, code="payload_unknown") from None
+
+    async def _store(self, owner: str, job: CatalogueFetchJob, fetched: CatalogueFetched) -> StoredEdition:
+        async def store(name: str | int) -> str:
+            return await store_file(self._node.payloads, Path(job.file(name)), owner)
+
+        chunks = [await store(number) for number in range(fetched.pieces)]
+        packages = [
+            PackageFile(*each, await store(f"package-{at}")) for at, each in enumerate(fetched.packages)
+        ]
+        packages.sort(key=lambda each: each.file)
+        await asyncio.to_thread(_write_manifest, Path(job.file(CONTENTS)), chunks, packages)
+        manifest = await store(CONTENTS)
+        return StoredEdition(
+            *(fetched.edition, fetched.commit, fetched.templates, fetched.left_out, fetched.size),
+            *(manifest, (manifest, *chunks, *(each.payload for each in packages))),
+        )
+
+
+async def _fetch_in_subprocess(
+    job: CatalogueFetchJob, egress: CatalogueEgress
+) -> CatalogueFetched | CatalogueUnchanged | CatalogueFetchFailed:
+    process, frame = (
+        await helper_process.start_helper("node.features.templates.fetch_process"),
+        encode_frame(job),
+    )
+    try:
+        async with asyncio.timeout(fetch_s_max):
+            while True:
+                await helper_process.send_frame(process, frame)
+                message: FromProcess = _decode(
+                    await helper_process.receive_frame(process, message_bytes_max, what="its summary")
+                )
+                if not isinstance(message, FetchConnectRequest):
+                    return message
+                frame = encode_frame(await egress.admit(message))
+    except TimeoutError:
+        return CatalogueFetchFailed(
+            f"it was not fetched and checked within {fetch_s_max:g} s (limit: fetch_s_max)"
+        )
+    except (EOFError, ConnectionError):
+        return CatalogueFetchFailed(
+            "the process that read it has ended: it may be too big, or damaged; see the node's log"
+        )
+    finally:
+        await helper_process.kill_helper(process)
+
+
+def _write_manifest(path: Path, chunks: list[str], packages: list[PackageFile]) -> None:
+    """Of the contents that the file has, and in their place; they are not decoded for it."""
+    manifest = {"contents": msgspec.Raw(path.read_bytes()), "pieces": chunks, "packages": packages}
+    path.write_bytes(msgspec.msgpack.encode(manifest))
+
+
+def _remove(files: Path) -> None:
+    for path in files.parent.glob(f"{files.name}.*"):
+        path.unlink(missing_ok=True)

@@ -1,0 +1,91 @@
+"""Where the fetch of a catalogue may connect, and its login. The door judges it as an `http` step of its tenant."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from node.authorization.hosts import HostInvalid, format_endpoint
+from node.cluster.background import NodeContext
+from node.errors import ThaiyyalError
+from node.features.templates.format.index import CatalogueRefused
+from node.features.templates.messages import FetchConnectDecision, FetchConnectRequest
+from node.features.templates.state import CatalogueSource
+from node.language.errors import StepFailed
+from node.language.steps.base import NamedClient
+from node.language.steps.url_rules import allow_private_addresses
+from node.language.v2.steps.http import request_url_of
+from node.worker.broker.access_broker import AccessSession
+from node.worker.connections.authorizer import EgressAuthorizer
+from node.worker.data_protection.redaction import Redactor, iter_secret_parts
+from node.worker.messages import SegmentKind, Task, TaskFrame
+
+WORKFLOW: Final = "templates:catalogues"
+"""What rules call those that fetch; each is a step of it, by the name of its catalogue."""
+
+
+class CatalogueEgress:
+    """Of one fetch."""
+
+    def __init__(self, node: NodeContext, name: str, source: CatalogueSource) -> None:
+        self._name = name
+        self._node = node
+        self._source = source
+        self._egress_check = EgressAuthorizer(node.access_broker, node.worker)
+        frame = TaskFrame(
+            Task("", 0, (), 1, b"", {}, None, None, None, None, "", None), "read", source.tenant
+        )
+        kind = SegmentKind(True, name, "http", 1, 2, http_step=name, http_client=source.connection)
+        self._visit = AccessSession(frame, ("", 0, (), 1), kind)
+        self._visit.workflow = WORKFLOW
+        self._secrets: dict[str, str] = {}
+        language = node.worker.language
+        self.rules = (
+            allow_private_addresses(language) if source.connection else language
+        )  # the gate judges each hop
+
+    async def auth_headers(self) -> dict[str, str]:
+        """The headers of its connection. Raises CatalogueRefused, Unavailable."""
+        source = self._source
+        if source.kind == "folder":
+            return {}
+        if not self.rules.allow_http:
+            text = f"HTTP requests are not allowed on node {self._node.node_id}: start it with --allow-http"
+            raise CatalogueRefused(f"{text}, or add a copy of the catalogue as a folder")
+        await self._node.vault.catch_up(source.tenant)  # for its rules, too
+        if not source.connection:
+            return {}
+        try:
+            base_url, headers, self._secrets = await self._node.access_broker.handle_request(
+                self._visit, self._name, "client", source.connection
+            )
+        except ThaiyyalError as error:
+            raise CatalogueRefused(error.message) from None
+        try:
+            request_url_of({"url": source.address.rstrip("/") + "/"}, NamedClient(base_url))
+        except StepFailed:
+            text = f"its address is not below {base_url}, the base URL of the connection {source.connection}"
+            raise CatalogueRefused(f"{text}, whose login goes nowhere else") from None
+        return dict(headers)
+
+    async def admit(self, request: FetchConnectRequest) -> FetchConnectDecision:
+        """By the rules of the tenant and of the node, before and after the name is looked up."""
+        try:
+            destination = format_endpoint(request.host, request.port)
+        except HostInvalid as error:
+            return FetchConnectDecision([], f"it leads to something that is no host: {error}")
+        try:
+            return FetchConnectDecision(
+                await self._egress_check.for_request(
+                    self._visit, self._name, f"{request.scheme}://{destination}"
+                )
+            )
+        except ThaiyyalError as error:
+            return FetchConnectDecision([], f"the node does not reach {destination}: {error.message}")
+
+    def redact(self, text: str) -> str:
+        """Without the secrets of its connection, which a server may repeat."""
+        return Redactor(tuple(iter_secret_parts(self._source.connection, self._secrets))).text(text)
+
+    def close(self) -> None:
+        """The fetch has ended."""
+        self._visit.end()

@@ -1,0 +1,105 @@
+"""`_template` beside `nodes`: what a workflow is made from. The loaders pass over it.
+
+It has the template of then, too (`base`): a catalogue moves on and old versions of a workflow are dropped, but this
+goes wherever the workflow goes, into Git and to another cluster. It is one text, so that no tool takes its steps for
+those of the workflow, and a difference shows it as one line.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import zlib
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from node.features.templates.format.parameters import FilledTemplate, fill_template
+from node.features.templates.format.template import FILE_BYTES_MAX, Template, TemplateMetadata, Tree
+from node.language.errors import WorkflowError
+
+KEY: Final = "_template"
+_BASE_BYTES_MAX: Final = 8 * FILE_BYTES_MAX  # two files, whose characters may have become escapes
+
+
+class OriginInvalid(WorkflowError):
+    """Somebody has changed `_template` by hand."""
+
+    def __init__(self, reason: object) -> None:
+        advice = "Take it from an earlier version (`thaiyyal-node workflows show ID@VERSION`)"
+        super().__init__(f"`{KEY}` of the workflow cannot be read: {reason}. {advice}")
+
+
+class TemplateOrigin(Struct, frozen=True):
+    """`answers`: only those that were given; other places follow the template. `base`: JSON, zlib, base64."""
+
+    catalogue: str
+    name: str
+    version: str
+    hash: str
+    answers: Tree = {}
+    base: str = ""
+
+
+class _BaseTemplate(Struct):
+    workflow: Tree
+    parameters: dict[str, Tree]
+    schedule: Tree | None = None
+
+
+def instantiate_template(
+    catalogue: str, template: Template, answers: Mapping[str, Any], workflow_id: str
+) -> FilledTemplate:
+    """The workflow to be registered, and its schedule. Raises TemplateInvalid."""
+    workflow, schedule = with_workflow_id(fill_template(template, answers), workflow_id)
+    return FilledTemplate(
+        workflow | {KEY: msgspec.to_builtins(build_origin(catalogue, template, answers))}, schedule
+    )
+
+
+def with_workflow_id(made: FilledTemplate, workflow_id: str) -> FilledTemplate:
+    """Under this id, and without the origin that a template may have itself."""
+    workflow = {key: value for key, value in made.workflow.items() if key != KEY}
+    schedule = made.schedule and {"workflow": workflow_id} | made.schedule | {"workflow": workflow_id}
+    return FilledTemplate(workflow | {"workflow_id": workflow_id}, schedule)
+
+
+def build_origin(catalogue: str, template: Template, answers: Mapping[str, Any]) -> TemplateOrigin:
+    """Of what is made from it with these answers."""
+    about = template.about
+    places = {
+        name: {key: each[key] for key in ("at", "format") if key in each}
+        for name, each in about.parameters.items()
+    }
+    text = json.dumps({"workflow": template.workflow, "parameters": places, "schedule": about.schedule})
+    base = base64.b64encode(zlib.compress(text.encode(), 9)).decode()
+    return TemplateOrigin(catalogue, template.name, about.version, template.hash, dict(answers), base)
+
+
+def read_template_origin(payload: bytes) -> TemplateOrigin | None:
+    """None: it is made from no template. Nothing else of the JSON is built. Raises OriginInvalid."""
+    if f'"{KEY}"'.encode() not in payload:
+        return None
+    try:
+        return msgspec.json.decode(payload, type=_OriginEnvelope).origin
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise OriginInvalid(error) from None
+
+
+class _OriginEnvelope(Struct):
+    origin: TemplateOrigin | None = msgspec.field(default=None, name=KEY)
+
+
+def base_template(origin: TemplateOrigin) -> Template:
+    """As far as `filled` needs it. Raises OriginInvalid."""
+    try:
+        text = zlib.decompressobj().decompress(base64.b64decode(origin.base), _BASE_BYTES_MAX)
+        base = msgspec.convert(json.loads(text), _BaseTemplate)
+    except (ValueError, zlib.error, RecursionError):
+        raise OriginInvalid("its `base` is missing or damaged") from None
+    about = TemplateMetadata(
+        origin.name, version=origin.version, parameters=base.parameters, schedule=base.schedule
+    )
+    return Template(origin.name, about, base.workflow, "", "", {}, origin.hash)

@@ -1,0 +1,388 @@
+"""The parameters of a template: where their places are, which answers they take, and the workflow with these in it.
+
+| place | |
+| --- | --- |
+| `STEP.FIELD`, `STEP.FIELD.0.to` | in the data of a step |
+| `STEP.policy.retry.max_attempts`, `policy.rate.limit` | in the policy of a step, or of the workflow |
+| `inputs.NAME` | the default of an input |
+| `schedule.when.cron` | in the `schedule` of template.json |
+
+`checked` and `read_typed` run the schemas, and so the regular expressions, of strangers: not on a node's event loop.
+"""
+
+from __future__ import annotations
+
+import copy
+import json
+import re
+from collections.abc import Iterator, Mapping
+from difflib import get_close_matches
+from typing import Any, Final, NamedTuple
+
+from msgspec import UNSET, Struct
+
+from node.features.importers.converters.report import escape_templates
+from node.features.templates.format.requirements import connection_type_of, custom_type_uses, is_expression
+from node.features.templates.format.template import Template, TemplateInvalid, Tree
+from node.language.errors import WorkflowError
+from node.language.policies.policy import FLOW_FIELDS
+
+PARAMETERS_MAX: Final = 100
+TARGETS_MAX: Final = 100  # of one parameter
+_DEPTH_MAX: Final = 32  # of a place
+ANSWERS_BYTES_MAX: Final = 256 * 1024
+_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,63}")
+_EXECUTABLE_FORMATS: Final = ("expression", "code")
+"""The values of `format` by which a template says that an answer is meant to be run."""
+_CODE_FIELDS: Final = frozenset(
+    {(system, field) for system in ("mysql", "postgres", "sqlite") for field in ("sql", "where")}
+    | {("graphql", "query"), ("graphql", "mutation"), ("redis", "command"), ("redis", "commands")}
+    | {("ssh", "command"), ("jq", "program"), ("jsonata", "expression"), ("javascript", "code")}
+)
+"""Of the project's own packages."""
+_BOOLEAN_WORDS: Final = {"true": True, "yes": True, "y": True, "false": False, "no": False, "n": False}
+
+Path = tuple[str | int, ...]
+
+
+class AnswersInvalid(WorkflowError):
+    """`problems`: by the names of the parameters."""
+
+    def __init__(self, problems: Mapping[str, str]) -> None:
+        super().__init__("; ".join(f"{name}: {text}" for name, text in problems.items()))
+        self.problems = dict(problems)
+
+
+class TemplateParameter(Struct, frozen=True, omit_defaults=True):
+    """`default`: what the workflow has at its first place; of a `required` one that is only an `example`. `connection`:
+    the type of the connection that it names, `*` where that is not known."""
+
+    name: str
+    title: str
+    description: str
+    at: tuple[str, ...]
+    schema: Tree
+    required: bool
+    default: Any = UNSET
+    example: Any = UNSET
+    connection: str = ""
+
+
+class FilledTemplate(NamedTuple):
+    """A template with the answers in their places."""
+
+    workflow: Tree
+    schedule: Tree | None
+
+
+class _Target(NamedTuple):
+    path: Path  # from {"workflow": …, "schedule": …}
+    has_templates: bool = False
+    is_executable: bool = False  # an expression, or code
+    connection: str = ""
+
+
+class _ClaimedTargets:
+    """The places of parameters so far, and all that lies around them."""
+
+    def __init__(self) -> None:
+        self._targets: dict[Path, str] = {}
+        self._ancestors: dict[Path, str] = {}
+
+    def claim(self, path: Path, name: str) -> str:
+        """The parameter that has it already, or something in it or around it; "": none."""
+        prefixes = [path[:depth] for depth in range(1, len(path) + 1)]
+        if other := self._ancestors.get(path) or next(filter(None, map(self._targets.get, prefixes)), ""):
+            return other
+        self._targets[path] = name
+        self._ancestors |= dict.fromkeys(prefixes, name)
+        return ""
+
+
+def parameters_of(template: Template) -> list[TemplateParameter]:
+    """In the order of template.json. Raises TemplateInvalid. Runs no schema."""
+    declared, found = template.about.parameters, []
+    if len(declared) > PARAMETERS_MAX:
+        raise TemplateInvalid(f"{template.name}/template.json: more than {PARAMETERS_MAX} parameters")
+    document, claimed = _document(template), _ClaimedTargets()
+    steps = _step_indexes(document)
+    for name, written in declared.items():
+        try:
+            found.append(_parse_parameter(name, written, document, steps, claimed))
+        except ValueError as error:
+            raise TemplateInvalid(f"{template.name}/template.json: parameter {name[:64]}: {error}") from None
+    return found
+
+
+def check_schemas(template: Template) -> None:
+    """Raises TemplateInvalid unless each parameter has a JSON Schema that takes its default."""
+    for each in parameters_of(template):
+        problem = _problem_with(each, each.default)
+        if problem:
+            raise TemplateInvalid(f"{template.name}/template.json: parameter {each.name}: {problem}")
+
+
+def parse_answer(parameter: TemplateParameter, text: str) -> Any:
+    """What somebody has typed, as the value that its schema takes: `007` stays a text where that is asked for. An array
+    is JSON, or its elements between commas. What fits no reading stays as typed, for `checked` to refuse."""
+    candidates = list(_interpretations(parameter.schema, text, parameter.default, parameter.example))
+    return next((each for each in candidates if not _problem_with(parameter, each)), candidates[0])
+
+
+def validate_answers(parameters: list[TemplateParameter], answers: Mapping[str, Any]) -> Tree:
+    """The answers in the order of the parameters. Raises AnswersInvalid; for none that is only missing."""
+    by_name, problems = {each.name: each for each in parameters}, {}
+    if len(json.dumps(answers)) > ANSWERS_BYTES_MAX:
+        raise AnswersInvalid({"answers": "they have more than 256 KiB; give big values as inputs of a run"})
+    for name, value in answers.items():
+        if name not in by_name:
+            close = get_close_matches(name[:64], by_name, 1)
+            there = f"did you mean {close[0]}?" if close else f"it has {', '.join(by_name) or 'none'}"
+            problems[name[:64]] = f"the template has no such parameter; {there}"
+        elif problem := _problem_with(by_name[name], value):
+            problems[name] = problem
+    if problems:
+        raise AnswersInvalid(problems)
+    return {name: answers[name] for name in by_name if name in answers}
+
+
+def missing_parameters(
+    parameters: list[TemplateParameter], answers: Mapping[str, Any]
+) -> list[TemplateParameter]:
+    """The required ones without an answer."""
+    return [each for each in parameters if each.required and each.name not in answers]
+
+
+def fill_template(template: Template, answers: Mapping[str, Any]) -> FilledTemplate:
+    """Of answers that are `checked`. Places without one stay as they are. Raises TemplateInvalid."""
+    original = _document(template)
+    document, steps = copy.deepcopy(original), _step_indexes(original)
+    for parameter in parameters_of(template):
+        for at in parameter.at if parameter.name in answers else ():
+            target, value = _resolve_target(at, original, steps), copy.deepcopy(answers[parameter.name])
+            is_text = target.has_templates and parameter.schema.get("format") not in _EXECUTABLE_FORMATS
+            value_at(document, target.path[:-1])[target.path[-1]] = (
+                escape_templates(value) if is_text else value
+            )
+    return FilledTemplate(document["workflow"], document["schedule"])
+
+
+def target_path(at: str, document: Tree) -> Path:
+    """To a place, within `{"workflow": …, "schedule": …}`. Empty where there is no such place."""
+    try:
+        return _resolve_target(at, document, _step_indexes(document)).path
+    except ValueError:
+        return ()
+
+
+def is_executable_at(at: str, document: Tree) -> bool:
+    """Of a place that there is: is it an expression, or code?"""
+    return _resolve_target(at, document, _step_indexes(document)).is_executable
+
+
+def _document(template: Template) -> Tree:
+    return {"workflow": template.workflow, "schedule": template.about.schedule}
+
+
+def _step_indexes(document: Tree) -> dict[str, int]:
+    """Of the steps, by their ids."""
+    nodes = document["workflow"].get("nodes")
+    listed = enumerate(nodes if isinstance(nodes, list) else ())
+    return {str(step.get("id")): at for at, step in listed if isinstance(step, dict)}
+
+
+def _parse_parameter(
+    name: str, written: Tree, document: Tree, steps: Mapping[str, int], claimed: _ClaimedTargets
+) -> TemplateParameter:
+    if not _NAME.fullmatch(name):
+        raise ValueError("a name begins with a small letter, and has up to 64 of these, digits, `-` and `_`")
+    at = [written.get("at")] if isinstance(written.get("at"), str) else written.get("at")
+    if (
+        not isinstance(at, list)
+        or not 0 < len(at) <= TARGETS_MAX
+        or not all(type(each) is str for each in at)
+    ):
+        raise ValueError(f'`at` must be a place such as "write.path", or an array of up to {TARGETS_MAX}')
+    if "default" in written:
+        raise ValueError("its default is what the workflow has at its place; take `default` out")
+    required = written.get("required")
+    schema = {key: each for key, each in written.items() if key != "at"}
+    if type(required) is bool:  # an array is JSON Schema's own word
+        del schema["required"]
+    _reject_remote_refs(schema)
+    targets = [_resolve_target(each, document, steps) for each in at]
+    for text, target in zip(at, targets, strict=True):
+        if target.is_executable and schema.get("format") not in _EXECUTABLE_FORMATS:
+            raise ValueError(
+                f"what stands at {text} is run. Let it read an input, and name `inputs.NAME`; or say that the answer "
+                'is meant to be run: "format": "expression", or "code"'
+            )
+        if other := claimed.claim(target.path, name):
+            raise ValueError(f"{text} is, or overlaps, a place of the parameter {other}")
+    holder, key = value_at(document, targets[0].path[:-1]), targets[0].path[-1]
+    value = holder.get(key, UNSET) if isinstance(holder, dict) else holder[key]
+    return TemplateParameter(
+        name,
+        str(written.get("title", name)),
+        str(written.get("description", "")),
+        tuple(at),
+        schema,
+        required is True,
+        default=UNSET if required is True else value,
+        example=value if required is True else UNSET,
+        connection=next((each.connection for each in targets if each.connection), ""),
+    )
+
+
+def _resolve_target(at: str, document: Tree, steps: Mapping[str, int]) -> _Target:
+    """Raises ValueError."""
+    if at.count(".") >= _DEPTH_MAX:
+        raise ValueError(f"{at[:200]} lies more than {_DEPTH_MAX} levels deep")
+    workflow, (word, _, rest) = document["workflow"], at.partition(".")
+    inputs = workflow.get("inputs")
+    if word == "inputs" and isinstance(inputs, dict) and isinstance(inputs.get(rest), dict):
+        return _Target(("workflow", "inputs", rest, "default"))
+    if word == "policy" and (path := path_in(workflow.get("policy"), rest)):
+        return _Target(("workflow", "policy", *path), is_executable=_has_key(path))
+    if word == "schedule" and (path := path_in(document["schedule"], rest)):
+        target = _schedule_target(document["schedule"], path)
+        return target._replace(path=("schedule", *path))
+    for id in filter(steps.__contains__, _prefixes(at)):
+        head, step, rest = ("workflow", "nodes", steps[id]), workflow["nodes"][steps[id]], at[len(id) + 1 :]
+        if path := path_in(step.get("data"), rest):
+            target = _data_target(step, path, is_level_2=str(workflow.get("language")) == "2")
+            return target._replace(path=(*head, "data", *path))
+        if rest.startswith("policy.") and (path := path_in(step, rest)):
+            return _Target((*head, *path), is_executable=_has_key(path[1:]))
+    raise ValueError(
+        f"nothing stands at {at[:200]}: a place is STEP.FIELD, inputs.NAME or schedule.FIELD, and has a value"
+    )
+
+
+def _has_key(path: Path) -> bool:
+    """Within a policy or a schedule: is it a `key`, which is computed, or an object that takes one?"""
+    return bool(path) and path[0] in FLOW_FIELDS and path[1:] in ((), ("key",))
+
+
+def _schedule_target(schedule: Tree, path: Path) -> _Target:
+    if path[0] != "when" or not isinstance(schedule["when"], dict):
+        return _Target((), has_templates=path[0] == "inputs", is_executable=_has_key(path))
+    if len(path) > 2:
+        return _package_target(str(path[1]), path[2:])
+    is_trigger = any("." in str(name) for name in path[1:] or schedule["when"])  # with all its code
+    return _Target((), is_executable=is_trigger)
+
+
+def _data_target(step: Tree, path: Path, *, is_level_2: bool) -> _Target:
+    if use := next(custom_type_uses({"nodes": [step]}), None):
+        target = _package_target(use.type, path[1:] if step.get("type") == "task" else path)
+        return target._replace(has_templates=is_level_2)
+    is_client = step.get("type") == "http" and path == ("client",)
+    is_executable = is_expression(step, path) or (step.get("type"), path[0]) == ("analytics", "sql")
+    is_executable = is_executable or (
+        not is_level_2 and str(path[0]).lower() in ("expression", "condition", "cases")
+    )
+    return _Target((), is_level_2, is_executable, "http" if is_client else "")
+
+
+def _package_target(step_type: str, path: Path) -> _Target:
+    connection = (connection_type_of(step_type) or "*") if path == ("connection",) else ""
+    return _Target(
+        (),
+        is_executable=not path or (step_type.partition(".")[0], path[0]) in _CODE_FIELDS,
+        connection=connection,
+    )
+
+
+def path_in(value: Any, dotted: str) -> Path:
+    """Empty where it leads nowhere. Keys may have points in them, as `kafka.messages` has: the longest counts."""
+    path: list[str | int] = []
+    while True:
+        word = dotted.partition(".")[0]
+        if isinstance(value, list) and re.fullmatch("0|[1-9][0-9]{0,6}", word) and int(word) < len(value):
+            path.append(int(word))
+        elif isinstance(value, dict) and (keys := [each for each in _prefixes(dotted) if each in value]):
+            path.append(word := keys[0])
+        else:
+            return ()
+        if word == dotted:
+            return tuple(path)
+        value, dotted = value[path[-1]], dotted[len(word) + 1 :]
+
+
+def _prefixes(dotted: str) -> Iterator[str]:
+    """Itself, and what stands before each point; the longest first."""
+    end = len(dotted)
+    while end >= 0:
+        yield dotted[:end]
+        end = dotted.rfind(".", 0, end)
+
+
+def value_at(value: Any, path: Path) -> Any:
+    """Of a path that leads somewhere."""
+    for key in path:
+        value = value[key]
+    return value
+
+
+def _reject_remote_refs(schema: Any) -> None:
+    for key, each in schema.items() if isinstance(schema, dict) else enumerate(schema):
+        if key in ("$ref", "$dynamicRef") and isinstance(each, str) and not each.startswith("#"):
+            raise ValueError(f"{key} leads to {each[:200]}, and nothing is fetched: write that schema out")
+        if isinstance(each, dict | list):
+            _reject_remote_refs(each)
+
+
+def _problem_with(parameter: TemplateParameter, value: Any) -> str:
+    """Empty where there is none."""
+    from jsonschema import Draft202012Validator, FormatChecker, SchemaError
+    from jsonschema.exceptions import best_match
+    from referencing import Registry
+
+    try:
+        Draft202012Validator.check_schema(parameter.schema)
+        if value is UNSET:
+            return ""
+        validator = Draft202012Validator(
+            parameter.schema, registry=Registry(), format_checker=FormatChecker()
+        )
+        error = best_match(validator.iter_errors(value))
+    except SchemaError as wrong:
+        return f"its schema is no JSON Schema: {wrong.message[:300]}"
+    except MemoryError:
+        raise
+    except Exception:  # a $ref may lead to anything, and what jsonschema then raises has no common base
+        return "its schema is no JSON Schema: a $ref leads to none or in a circle, or a pattern is wrong"
+    if error is not None:
+        return "".join(f"at {key}: " for key in list(error.absolute_path)[-1:]) + str(error.message[:300])
+    if parameter.connection and (type(value) is not str or not value or "{{" in value):
+        return "it has to be the name of a connection"
+    return ""
+
+
+def _interpretations(schema: Tree, text: str, *examples: Any) -> Iterator[Any]:
+    """The likeliest first; never none. Without a `type` the value in the workflow tells."""
+    written = schema.get("type")
+    kinds = [written] if isinstance(written, str) else written if isinstance(written, list) else []
+    is_text = "string" in kinds if kinds else any(isinstance(each, str) for each in examples)
+    if is_text:
+        yield text
+    if text.strip().lower() in _BOOLEAN_WORDS and (
+        "boolean" in kinds or any(type(each) is bool for each in examples)
+    ):
+        yield _BOOLEAN_WORDS[text.strip().lower()]
+    try:
+        value = json.loads(text)
+        json.dumps(value, allow_nan=False)
+    except (ValueError, RecursionError):
+        value = UNSET
+    is_array = "array" in kinds or any(isinstance(each, list) for each in examples)
+    if value is not UNSET and (isinstance(value, list) or not is_array):
+        yield value
+    if is_array and not text.lstrip().startswith("["):
+        items = schema.get("items")
+        inner = items if isinstance(items, dict) else {}
+        yield [next(_interpretations(inner, each.strip(), "")) for each in text.split(",") if each.strip()]
+    if value is None and is_array:
+        yield None
+    yield text

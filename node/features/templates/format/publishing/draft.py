@@ -1,0 +1,246 @@
+"""A template in the making: a workflow, and what was published under its name before."""
+
+from __future__ import annotations
+
+import copy
+import json
+import re
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from node.features.templates.format.origin import KEY as ORIGIN_KEY
+from node.features.templates.format.parameters import Path, target_path, value_at
+from node.features.templates.format.publishing.addresses import MAIL, is_example_domain
+from node.features.templates.format.publishing.proposals import (
+    ORIGIN,
+    ParameterProposal,
+    input_name,
+    propose_parameters,
+)
+from node.features.templates.format.requirements import FIRST_PARTY_PREFIX, FIRST_PARTY_SYSTEMS
+from node.features.templates.format.template import Tree, read_template
+from node.language.loading.source import decode_text
+from node.language.versions.layout import as_json, format_json_like, parse_tree
+
+DECLINED: Final = "declined"
+"""In template.json: the places that are not proposed again."""
+_NOT_PUBLISHED: Final = (ORIGIN_KEY, "_samples")
+_CLUSTER_SPECIFIC_KEYS: Final = ("workflow", "version", "calendar", "on_closed", "after", "tell", "tags")
+"""Of a schedule."""
+_README: Final = """# {title}
+
+{description}
+
+## Before you use it
+Say what has to be there: tables, folders, accounts and their rights.
+
+## Change it
+Say what people usually adapt, beside the parameters.
+"""
+
+
+class TemplateDraft:
+    """Owner of the workflow and of `about`, which is template.json. `before`: the files that its folder has.
+    `schedule`: takes the place of what that suggests.
+
+    `replaced`: what has taken the place of addresses, for the texts of new samples. `notes`: for the person.
+    Raises TemplateInvalid for what is there."""
+
+    def __init__(
+        self, name: str, workflow: Tree, existing_files: Mapping[str, bytes], schedule: Tree | None = None
+    ) -> None:
+        self.name, self.existing_files = name, existing_files
+        self.workflow = _publishable_copy(workflow, name)
+        self.samples: dict[str, Tree] = {}
+        self.replaced: dict[str, str] = {}
+        self.notes: list[str] = []
+        self.old = read_template(name, existing_files) if existing_files else None
+        title, description = (workflow.get(key) for key in ("name", "description"))
+        self.metadata: Tree = (
+            json.loads(decode_text(existing_files["template.json"]))
+            if existing_files
+            else {
+                "title": title[:200] if isinstance(title, str) and title.strip() else name,
+                "description": description[:1000] if isinstance(description, str) else "",
+                "version": "1.0.0",
+                "tags": [],
+                "licence": "",
+            }
+        )
+        self.parameters: dict[str, Tree] = self.metadata.setdefault("parameters", {})
+        if schedule is not None:
+            self.metadata["schedule"] = {
+                key: each for key, each in schedule.items() if key not in _CLUSTER_SPECIFIC_KEYS
+            }
+        self._document = {"workflow": self.workflow, "schedule": self.metadata.get("schedule")}
+        self._old_document: Tree = {
+            "workflow": self.old.workflow if self.old else {},
+            "schedule": self.old and self.old.about.schedule,
+        }
+        self.settled: list[tuple[ParameterProposal, str]] = []
+        """With the names of the parameters that were there for them."""
+        # A schedule that stays as it was has been decided on.
+        proposals = propose_parameters(self._document | ({"schedule": None} if schedule is None else {}))
+        self.proposals = self._reapply_parameters(proposals)
+        """Those on which nobody has decided yet."""
+
+    def accept(self, proposal: ParameterProposal, name: str) -> None:
+        """Under a name that `is_free`."""
+        self.parameters[name] = proposal.declaration(name)
+        self._replace_value(proposal, input_name(name), proposal.default(name))
+
+    def decline(self, proposal: ParameterProposal) -> None:
+        """Its value stays."""
+        self.metadata[DECLINED] = [*self._declined(), *proposal.at]
+
+    def is_name_available(self, proposal: ParameterProposal, name: str) -> bool:
+        """Can the proposal have this name?"""
+        is_input = proposal.kind == "origin" and input_name(name) in (self.workflow.get("inputs") or ())
+        return name not in self.parameters and not is_input
+
+    def files(self) -> dict[str, bytes]:
+        """All of the folder. Those that were there keep their layout."""
+        trees = {"workflow.json": self.workflow, "template.json": self.metadata}
+        trees |= {f"samples/{name}.json": sample for name, sample in self.samples.items()}
+        description = self.metadata.get("description") or "Say what it does, and for whom."
+        readme = _README.format(title=self.metadata["title"], description=description).replace("<", r"\<")
+        written = {path: _serialize(tree, self.existing_files.get(path)) for path, tree in trees.items()}
+        return {"README.md": readme.encode(errors="replace"), **self.existing_files, **written}
+
+    def _declined(self) -> list[str]:
+        declined = self.metadata.get(DECLINED)
+        return declined if isinstance(declined, list) else []
+
+    def _reapply_parameters(self, proposals: list[ParameterProposal]) -> list[ParameterProposal]:
+        """Where one has hidden a value it does so again, also at new places of that value."""
+        paths = {at: target_path(at, self._document) for each in proposals for at in each.at}
+        for name, declared in self.parameters.items():
+            for proposal in [each for each in proposals if each.kind == "origin"]:
+                if (read := self._previous_input_name(proposal)) and f"inputs.{read}" in _targets_of(
+                    declared
+                ):
+                    self._replace_value(
+                        proposal, read, self._old_document["workflow"]["inputs"][read].get("default")
+                    )
+                    self.settled.append((proposal, name))
+                    proposals.remove(proposal)
+        covered: set[str] = set()
+        for name, declared in list(self.parameters.items()):
+            targets = [at for at in _targets_of(declared) if target_path(at, self._document)]
+            for at in sorted(set(_targets_of(declared)) - set(targets)):
+                self.notes.append(
+                    f"the workflow has no {at} any more: that is taken out of the parameter {name}"
+                )
+            if not targets:
+                del self.parameters[name]
+            elif targets != _targets_of(declared):
+                declared["at"] = targets
+            for at in targets:
+                path = target_path(at, self._document)
+                inside = {other for other, each in paths.items() if each[: len(path)] == path[: len(each)]}
+                covered |= inside
+                if inside or declared.get("required") is True:
+                    self._restore(at, path, [each for each in proposals if inside.intersection(each.at)])
+        for proposal in proposals:
+            owner = next(
+                (name for name, each in self.parameters.items() if {*_targets_of(each)} & {*proposal.at}), ""
+            )
+            proposal.at = [at for at in proposal.at if at not in covered and at not in self._declined()]
+            if owner and proposal.kind != "origin":
+                self.settled.append((proposal, owner))
+                self._extend(owner, proposal)
+        return [each for each in proposals if each.at]
+
+    def _restore(self, at: str, path: Path, proposals: Collection[ParameterProposal]) -> None:
+        with suppress(LookupError):
+            if old := target_path(at, self._old_document):
+                default = value_at(self._old_document, old)
+                value_at(self._document, path[:-1])[path[-1]] = copy.deepcopy(default)
+                for each in proposals:
+                    self._note_replaced(each, default)
+
+    def _extend(self, name: str, proposal: ParameterProposal) -> None:
+        declared = self.parameters[name]
+        if proposal.at:
+            self._replace_value(
+                proposal, "", value_at(self._document, target_path(_targets_of(declared)[0], self._document))
+            )
+            declared["at"], proposal.at = [*_targets_of(declared), *proposal.at], []
+
+    def _previous_input_name(self, proposal: ParameterProposal) -> str:
+        """With which one of its places began when it was last published."""
+        for path in filter(None, (target_path(at, self._old_document) for at in proposal.at)):
+            found = re.match(r"\{\{ inputs\.(\w+) \}\}", str(value_at(self._old_document, path)))
+            if (
+                found
+                and target_path(f"inputs.{found[1]}", self._old_document)
+                and not target_path(f"inputs.{found[1]}", self._document)
+            ):
+                return found[1]
+        return ""
+
+    def _replace_value(self, proposal: ParameterProposal, input: str, default: Any) -> None:
+        for path in [target_path(at, self._document) for at in proposal.at]:
+            holder = value_at(self._document, path[:-1])
+            if proposal.kind == "origin":
+                holder[path[-1]] = f"{{{{ inputs.{input} }}}}{holder[path[-1]].removeprefix(proposal.value)}"
+            else:
+                holder[path[-1]] = copy.deepcopy(default)
+        if proposal.kind == "origin":
+            declared = {input: {"type": "string", "default": default}}
+            self.workflow["inputs"] = (self.workflow.get("inputs") or {}) | declared
+        self._note_replaced(proposal, default)
+
+    def _note_replaced(self, proposal: ParameterProposal, default: Any) -> None:
+        """Answers and errors repeat what they were sent to."""
+        if proposal.kind == "mail" and (new := MAIL.search(str(default))):
+            olds = [each[0] for each in MAIL.finditer(str(proposal.value)) if not is_example_domain(each[2])]
+            self.replaced |= dict.fromkeys(olds, new[0])
+        elif proposal.kind in ("url", "origin") and (new := ORIGIN.match(str(default))):
+            old = ORIGIN.match(proposal.value)
+            assert old is not None
+            self.replaced |= {proposal.value: default, old[1] + old[2]: new[0]}
+            if "." in old[2] or ":" in old[2]:
+                self.replaced[old[2]] = new[2]
+        elif proposal.kind == "host" and isinstance(default, str) and "." in proposal.value:
+            self.replaced[proposal.value] = default
+
+
+def slug_of(text: str, *, between: str = "-") -> str:
+    """A name of a template, a sample or a parameter that is like it; empty where it has nothing to make one of."""
+    return re.sub(r"[^a-z0-9_-]+", between, text.lower()).strip("-_")[:60]
+
+
+def next_version(version: str) -> str:
+    """1.4.2 is followed by 1.5.0; of another form the last number rises."""
+    if found := re.fullmatch(r"(v?\d+)\.(\d+)\.\d+", version):
+        return f"{found[1]}.{int(found[2]) + 1}.0"
+    raised, count = re.subn(r"\d+(?=\D*$)", lambda last: f"{int(last[0]) + 1:0{len(last[0])}}", version)
+    return raised if count else f"{version}.1"
+
+
+def _publishable_copy(workflow: Tree, name: str) -> Tree:
+    """The project's own packages are those of the release that uses the template."""
+    tree = copy.deepcopy({key: each for key, each in workflow.items() if key not in _NOT_PUBLISHED})
+    tree["workflow_id"] = name
+    if isinstance(pins := tree.get("packages"), dict):
+        own = {FIRST_PARTY_PREFIX + each for each in FIRST_PARTY_SYSTEMS}
+        tree["packages"] = {package: pin for package, pin in pins.items() if package not in own}
+        if not tree["packages"]:
+            del tree["packages"]
+    return tree
+
+
+def _targets_of(declared: Tree) -> list[str]:
+    at = declared.get("at")
+    return [each for each in (at if isinstance(at, list) else [at]) if isinstance(each, str)]
+
+
+def _serialize(tree: Tree, before: bytes | None) -> bytes:
+    if before is None:
+        return (as_json(tree, "  ") + "\n").encode()
+    model = decode_text(before)
+    return (
+        before if json.loads(model) == tree else format_json_like(parse_tree(as_json(tree)), model).encode()
+    )

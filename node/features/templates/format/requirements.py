@@ -1,0 +1,172 @@
+"""What a cluster has to have for a workflow, read from its steps. No package need be installed, nor the workflow valid.
+
+The types of the project's own packages are known here by their names. For others a description of the package tells
+more, where one is at hand.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NamedTuple
+
+from msgspec import Struct
+
+from node.features.templates.format.template import Tree
+from node.language.packages.descriptions import PackageDescription
+from node.language.packages.pins import custom_step_types_in
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.templates import expression_spans
+from node.language.v2.step_types import SHAPES
+from node.language.versions.calls import find_sub_workflow_calls
+
+FIRST_PARTY_PREFIX: Final = "thaiyyal-"
+FIRST_PARTY_SYSTEMS: Final = frozenset(
+    {"graphql", "javascript", "jq", "jsonata", "kafka", "llm", "mail", "mqtt", "mysql", "postgres"}
+    | {"rabbitmq", "redis", "s3", "slack", "sqlite", "ssh", "tables", "teams"}
+)
+"""The step types `SYSTEM.…` are those of the package `thaiyyal-SYSTEM`."""
+
+
+class RequiredConnection(Struct, frozen=True):
+    """`type` "": its package is not known. `steps` name it; `schedule` stands for the trigger."""
+
+    name: str
+    type: str
+    steps: tuple[str, ...] = ()
+
+
+class WorkflowRequirements(Struct, frozen=True):
+    """All sorted. `packages`: `NAME`, or `NAME==VERSION` where the workflow says so. `clients`: what `http` steps name,
+    a connection of type http or a named client of the node. `python`: step types that come by `--load`. `systems`:
+    words for filters, such as `postgres`, `mail` and `http`."""
+
+    connections: tuple[RequiredConnection, ...] = ()
+    packages: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
+    clients: tuple[str, ...] = ()
+    python: tuple[str, ...] = ()
+    workflows: tuple[str, ...] = ()
+    systems: tuple[str, ...] = ()
+
+
+class CustomTypeUse(NamedTuple):
+    """A step, or a trigger, whose type is not built in. `fields`: what its function is given."""
+
+    step: str
+    type: str
+    fields: Tree
+
+
+def workflow_requirements(
+    workflow: Tree, schedule: Tree | None = None, described: Iterable[PackageDescription] = ()
+) -> WorkflowRequirements:
+    """`schedule`: what starts it; its trigger needs a package and a connection too."""
+    known = list(described)
+    connections: dict[tuple[str, str], list[str]] = {}
+    packages, python, systems = set(), set(), set()
+    for use in custom_type_uses(workflow, schedule):
+        if package := _package_of(use.type, workflow, known):
+            packages.add(package)
+            systems.add(use.type.partition(".")[0] if "." in use.type else package.partition("==")[0])
+        else:
+            python.add(use.type)
+            systems.add("python")
+        if _is_literal(name := use.fields.get("connection")):
+            connections.setdefault((str(name), connection_type_of(use.type, known)), []).append(use.step)
+    requests = [_data_of(step) for step in steps_in(workflow) if step.get("type") == "http"]
+    return WorkflowRequirements(
+        tuple(RequiredConnection(*key, tuple(steps)) for key, steps in sorted(connections.items())),
+        tuple(sorted(packages)),
+        tuple(sorted(set(_secrets_in(workflow)))),
+        tuple(sorted({each["client"] for each in requests if _is_literal(each.get("client"))})),
+        tuple(sorted(python)),
+        tuple(sorted({call.workflow_id for call in find_sub_workflow_calls(workflow)})),
+        tuple(sorted(systems | ({"http"} if requests else set()))),
+    )
+
+
+def connection_type_of(step_type: str, described: Iterable[PackageDescription] = ()) -> str:
+    """That a step or a trigger takes, if it takes one. "": not known."""
+    for package in described:
+        if found := package.steps.get(step_type) or package.triggers.get(step_type):
+            return found.connection
+    system = step_type.partition(".")[0]
+    if system == "mail":
+        return "smtp" if step_type == "mail.send" else "imap"
+    return system if system in FIRST_PARTY_SYSTEMS else ""
+
+
+def custom_type_uses(workflow: Tree, schedule: Tree | None = None) -> Iterator[CustomTypeUse]:
+    """In the order of the steps, the trigger last."""
+    for step in steps_in(workflow):
+        for name in custom_step_types_in({"nodes": [step]}):
+            data = _data_of(step)
+            fields = data.get("args") if step.get("type") == "task" else data
+            if "{{" not in name:
+                yield CustomTypeUse(str(step.get("id")), name, fields if isinstance(fields, dict) else {})
+    when = (schedule or {}).get("when")
+    for name, fields in when.items() if isinstance(when, dict) else ():
+        if "." in name and isinstance(fields, dict):
+            yield CustomTypeUse("schedule", name, fields)
+
+
+def steps_in(workflow: Tree) -> list[Tree]:
+    """Those of its `nodes` that are objects."""
+    nodes = workflow.get("nodes")
+    return [each for each in nodes if isinstance(each, dict)] if isinstance(nodes, list) else []
+
+
+def is_expression(step: Tree, path: tuple[str | int, ...]) -> bool:
+    """Is there an expression at this path of the data of a step, or in what stands there?"""
+    shape = SHAPES.get(str(step.get("type")))
+    kind = next((each.kind for each in shape.fields if each.name == path[0]), "") if shape else ""
+    return kind == "expression" or (kind == "cases" and (len(path) < 3 or path[2] == "when"))
+
+
+def _package_of(step_type: str, workflow: Tree, known: list[PackageDescription]) -> str:
+    written = workflow.get("packages")
+    pins = (
+        {_normalize_name(name): each for name, each in written.items()} if isinstance(written, dict) else {}
+    )
+    system = _normalize_name(step_type.partition(".")[0])
+    name = next((each.name for each in known if step_type in each.steps or step_type in each.triggers), "")
+    if not name and "." in step_type:
+        named = (each for each in pins if f"-{system}-" in f"-{each}-")
+        name = FIRST_PARTY_PREFIX + system if system in FIRST_PARTY_SYSTEMS else next(named, system)
+    return f"{name}=={pins[name]}" if type(pins.get(name)) is str else name
+
+
+def _secrets_in(workflow: Tree) -> Iterator[str]:
+    for step in steps_in(workflow) if str(workflow.get("language")) == "2" else ():
+        for path, text in _texts_in(_data_of(step), ()):
+            if "secrets" not in text or path[0] == "label" or str(path[0]).startswith("_"):
+                continue
+            try:
+                spans = [(0, len(text))] if is_expression(step, path) else list(expression_spans(text))
+                for start, stop in spans:
+                    yield from compile_expression(text[start:stop].strip()).secrets
+            except ExpressionError:  # code with braces, or what the loader refuses
+                continue
+
+
+def _texts_in(value: Any, path: tuple[str | int, ...]) -> Iterator[tuple[tuple[str | int, ...], str]]:
+    if isinstance(value, str):
+        yield path, value
+    elif isinstance(value, dict | list):
+        for key, each in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _texts_in(each, (*path, key))
+
+
+def _data_of(step: Tree) -> Tree:
+    data = step.get("data")
+    return data if isinstance(data, dict) else {}
+
+
+def _is_literal(name: Any) -> bool:
+    return type(name) is str and bool(name) and "{{" not in name
+
+
+def _normalize_name(name: str) -> str:
+    return re.sub(r"[-_.]+", "-", name).lower()

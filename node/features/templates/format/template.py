@@ -1,0 +1,111 @@
+"""The folder of a template: `workflow.json`, `template.json`, `README.md`, `samples/NAME.json`, `NAME.py`."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct, field
+
+from node.language.errors import WorkflowError
+from node.language.loading.source import SourceInvalid, decode_text, read_source
+
+Tree = dict[str, Any]
+
+FILE_BYTES_MAX: Final = 1024 * 1024
+NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,63}")
+"""Of a template, a sample and a catalogue."""
+_SAMPLE: Final = re.compile(rf"samples/({NAME.pattern})\.json")
+_PYTHON: Final = re.compile(r"[a-z_][a-z0-9_]{0,63}\.py")
+
+
+class TemplateInvalid(WorkflowError):
+    """The text names the file, and what is wrong with it."""
+
+
+class TemplateMetadata(Struct, frozen=True, omit_defaults=True):
+    """`template.json`. Keys that a later release may bring are passed over.
+
+    A parameter is a JSON Schema with `at`: the place that its value is put in, or several. A place is `STEP.FIELD`,
+    where the field may lead deeper (`send.body.to`), or `inputs.NAME` for the default of an input (parameters.py).
+    `schedule`: what starts it, as `schedules put` takes it, without `workflow`.
+    """
+
+    title: str
+    description: str = ""
+    version: str = "1.0.0"
+    tags: tuple[str, ...] = ()
+    licence: str = ""
+    parameters: dict[str, Tree] = field(default_factory=dict)
+    withdrawn: str = ""  # why
+    schedule: Tree | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Template:
+    """`workflow_text`: as it is laid out in its file. `hash`: SHA-256 over all its files, in hexadecimal.
+    `python`: the files `NAME.py` with its Python steps, by their names; nothing here ever runs them."""
+
+    name: str
+    about: TemplateMetadata
+    workflow: Tree
+    workflow_text: str
+    readme: str
+    samples: dict[str, Tree]
+    hash: str
+    python: dict[str, str] = dataclasses.field(default_factory=dict)
+
+
+def read_template(name: str, files: Mapping[str, bytes]) -> Template:
+    """`files`: by their paths within its folder. Raises TemplateInvalid."""
+    if not NAME.fullmatch(name):
+        raise TemplateInvalid(
+            f"{name!r} is no name of a template: it has up to 64 small letters, digits, `-` and `_`"
+        )
+    try:
+        about = msgspec.convert(_read_object(name, files, "template.json"), TemplateMetadata)
+    except msgspec.ValidationError as error:
+        raise TemplateInvalid(f"{name}/template.json: {error}") from None
+    samples = {
+        found[1]: _read_object(name, files, path)
+        for path in sorted(files)
+        if (found := _SAMPLE.fullmatch(path))
+    }
+    readme = _read_text(name, files, "README.md") if "README.md" in files else ""
+    workflow, text = _read_object(name, files, "workflow.json"), _read_text(name, files, "workflow.json")
+    digests = {path: hashlib.sha256(content).hexdigest() for path, content in files.items()}
+    python = {path: _read_text(name, files, path) for path in sorted(files) if _PYTHON.fullmatch(path)}
+    return Template(name, about, workflow, text, readme, samples, template_hash(digests), python)
+
+
+def template_hash(digests: Mapping[str, str]) -> str:
+    """Of a template, from the SHA-256 of each of its files: so the index of a catalogue tells it."""
+    return hashlib.sha256(
+        "".join(f"{digests[path]}  {path}\n" for path in sorted(digests)).encode()
+    ).hexdigest()
+
+
+def _read_text(name: str, files: Mapping[str, bytes], path: str) -> str:
+    if path not in files:
+        raise TemplateInvalid(f"{name}/{path} is missing: every template has one")
+    if len(files[path]) > FILE_BYTES_MAX:
+        raise TemplateInvalid(f"{name}/{path} has {len(files[path]):,} bytes; a file may have 1 MiB")
+    try:
+        return decode_text(files[path])
+    except SourceInvalid as error:
+        raise TemplateInvalid(f"{name}/{path}: {error}") from None
+
+
+def _read_object(name: str, files: Mapping[str, bytes], path: str) -> Tree:
+    try:
+        value = read_source(_read_text(name, files, path), "json").value
+    except SourceInvalid as error:
+        raise TemplateInvalid(f"{name}/{path}: {error}") from None
+    if not isinstance(value, dict):
+        raise TemplateInvalid(f"{name}/{path} is no object: it has to begin with {{")
+    return value

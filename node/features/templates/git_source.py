@@ -1,0 +1,206 @@
+"""One commit of a Git repository, in memory. dulwich speaks the protocol; its requests are those of over_http.py.
+
+Nothing is checked out: no filter, hook or attribute of the repository takes effect.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import stat
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from types import SimpleNamespace
+from typing import Any, Final
+
+from dulwich.client import AbstractHttpGitClient
+from dulwich.object_format import DEFAULT_OBJECT_FORMAT
+from dulwich.object_store import ObjectStoreGraphWalker
+from dulwich.objects import S_ISGITLINK, Blob, Commit, ShaFile, Tag, Tree
+from dulwich.pack import PackData, PackInflater
+
+from node.features.templates.folder import symlink_error
+from node.features.templates.format.index import CatalogueRefused, wheel_bytes_max
+from node.features.templates.http_source import HttpCatalogueSource
+
+pack_bytes_max: Final = 384 * 1024 * 1024
+"""Of the one commit, as it is sent."""
+unpacked_bytes_max: Final = 512 * 1024 * 1024
+objects_max: Final = 250_000
+_REFS_BYTES_MAX: Final = 16 * 1024 * 1024
+_DISCOVERY: Final = "info/refs?service=git-upload-pack"
+_COMMIT: Final = re.compile(r"[0-9a-f]{40}")
+_PIECE_BYTES: Final = 64 * 1024
+_OFS_DELTA, _REF_DELTA = 6, 7  # the kinds of objects that are changes to another (gitformat-pack)
+_OWN_REPOSITORY: Final = "give the catalogue a repository of its own"
+
+
+def is_git(requests: HttpCatalogueSource) -> bool:
+    """Does its address answer as a server of Git does?"""
+    response = requests.send(requests.base + _DISCOVERY, {}, None, _REFS_BYTES_MAX)
+    return response.status == 200 and response.headers.get("content-type", "").startswith(
+        "application/x-git-"
+    )
+
+
+class GitCatalogueSource:
+    """Every method raises CatalogueRefused."""
+
+    def __init__(self, requests: HttpCatalogueSource, ref: str, *, unless: str = "") -> None:
+        """`ref`: a tag, a branch or a commit; "": HEAD. `unless`: if it names this commit, nothing is fetched."""
+        self._objects: dict[bytes, ShaFile] = {}
+        self.commit = unless
+        try:
+            self._fetch(requests, ref, unless.encode())
+        except (CatalogueRefused, MemoryError):
+            raise
+        except Exception as error:  # what dulwich raises for what a server sends has no common base
+            detail = f"{type(error).__name__}: {str(error)[:300]}"
+            raise CatalogueRefused(
+                f"{ref or 'HEAD'} cannot be fetched from this repository ({detail})"
+            ) from None
+
+    @property
+    def is_fetched(self) -> bool:
+        """See `unless`."""
+        return bool(self._objects)
+
+    def read(self, paths: Iterable[str], take: Callable[[str, bytes | None], None]) -> None:
+        """None: there is no such file."""
+        for path in paths:
+            take(path, self._file(path))
+
+    def _fetch(self, requests: HttpCatalogueSource, ref: str, unless: bytes) -> None:
+        pack, wanted = io.BytesIO(), list[Any]()
+
+        def wants(refs: Mapping[Any, Any], depth: int | None = None) -> list[Any]:
+            wanted.extend({_resolve_ref(ref, refs)} - {unless})
+            return wanted
+
+        walker = ObjectStoreGraphWalker([], lambda _: [], shallow=set())
+        prefixes = [each.encode() for each in _ref_names(ref)]
+        _Client(requests).fetch_pack("", wants, walker, pack.write, depth=1, ref_prefix=prefixes)
+        if not wanted:
+            return
+        check_pack_sizes(pack.getvalue())
+        size = pack.tell()
+        pack.seek(0)
+        with PackData.from_file(pack, DEFAULT_OBJECT_FORMAT, size) as data:
+            self._objects = {each.id: each for each in PackInflater.for_pack_data(data)}
+        found = self._objects[wanted[0]]
+        while isinstance(found, Tag):
+            found = self._objects[found.object[1]]
+        if not isinstance(found, Commit):
+            raise CatalogueRefused(f"{ref} is no commit")
+        self.commit, self._root = found.id.decode(), found.tree
+
+    def _file(self, path: str) -> bytes | None:
+        found, parts = self._objects.get(self._root), path.split("/")
+        for depth, part in enumerate(parts, 1):
+            if not isinstance(found, Tree) or part.encode() not in found:
+                return None
+            mode, name = found[part.encode()]
+            if stat.S_ISLNK(mode):
+                raise symlink_error("/".join(parts[:depth]))
+            if S_ISGITLINK(mode):
+                text = (
+                    "is a submodule, and these are not followed: commit its files, or add it as a catalogue"
+                )
+                raise CatalogueRefused(f"{'/'.join(parts[:depth])} {text}")
+            found = self._objects.get(name)
+        return found.data if isinstance(found, Blob) else None
+
+
+class _Client(AbstractHttpGitClient):
+    def __init__(self, requests: HttpCatalogueSource) -> None:
+        super().__init__(requests.base, thin_packs=False, quiet=True)
+        self._requests = requests
+
+    def _get_url(self, path: str | bytes) -> str:
+        return self._requests.base
+
+    def _http_request(
+        self,
+        url: str,
+        headers: dict[str, str] | None = None,
+        data: bytes | Iterator[bytes] | None = None,
+        raise_for_status: bool = True,
+    ) -> tuple[Any, Callable[[int], bytes]]:
+        body = data if data is None or isinstance(data, bytes) else b"".join(data)
+        sent = {name.lower(): value for name, value in (headers or {}).items()}
+        response = self._requests.send(url, sent, body, _REFS_BYTES_MAX if body is None else pack_bytes_max)
+        if response.status != 200:
+            raise self._requests.status_error("the repository", response.status)
+        content_type, content = response.headers.get("content-type", ""), io.BytesIO(response.body)
+        if not content_type.startswith("application/x-git-"):
+            text = "no server of Git answers at this address; for files that are only served, leave out --ref"
+            raise CatalogueRefused(text)
+        moved = response.url if response.url != url else ""
+        return SimpleNamespace(
+            content_type=content_type, redirect_location=moved, close=content.close
+        ), content.read
+
+
+def _ref_names(ref: str) -> list[str]:
+    return [f"refs/tags/{ref}", f"refs/heads/{ref}"] if ref else ["HEAD"]
+
+
+def _resolve_ref(ref: str, refs: Mapping[bytes, bytes]) -> bytes:
+    if _COMMIT.fullmatch(ref.lower()):
+        return ref.lower().encode()
+    for name in _ref_names(ref):
+        if name.encode() in refs:
+            return refs[name.encode()]
+    if not ref:
+        raise CatalogueRefused("the repository has no commit at HEAD: push one, or name a branch with --ref")
+    raise CatalogueRefused(
+        f"the repository has no tag or branch {ref}; a commit is named by all its 40 digits"
+    )
+
+
+def check_pack_sizes(pack: bytes) -> None:
+    """Before anything is unpacked: a few bytes may stand for gigabytes. Raises CatalogueRefused, and others for a pack
+    that is damaged."""
+    count, at, total = int.from_bytes(pack[8:12]), 12, 0
+    if count > objects_max:
+        raise CatalogueRefused(f"the commit has {count:,} objects (limit: objects_max): {_OWN_REPOSITORY}")
+    for _ in range(count):
+        kind, size, is_longer, at = pack[at] >> 4 & 7, pack[at] & 15, pack[at] & 128, at + 1
+        if is_longer:
+            more, at = _read_varint(pack, at)
+            size |= more << 4
+        at = _read_varint(pack, at)[1] if kind == _OFS_DELTA else at + 20 * (kind == _REF_DELTA)
+        _check_size(size, total)
+        prefix, at = _skip_object(pack, at, size)
+        if kind in (_OFS_DELTA, _REF_DELTA):  # these begin with the sizes before and after
+            size = max(size, _read_varint(prefix, _read_varint(prefix, 0)[1])[0])
+            _check_size(size, total)
+        total += size
+
+
+def _check_size(size: int, total: int) -> None:
+    if size > wheel_bytes_max or total + size > unpacked_bytes_max:
+        text = f"more than {wheel_bytes_max >> 20} MiB in one file or {unpacked_bytes_max >> 20} MiB in all"
+        raise CatalogueRefused(f"the commit unpacks to {text} (limit: unpacked_bytes_max): {_OWN_REPOSITORY}")
+
+
+def _read_varint(content: bytes, at: int) -> tuple[int, int]:
+    """Seven bits in each byte, the lowest first; and where it ends."""
+    number = 0
+    for count, byte in enumerate(content[at : at + 10]):
+        number |= (byte & 127) << 7 * count
+        if byte < 128:
+            return number, at + count + 1
+    raise ValueError("a size in the pack has no end")
+
+
+def _skip_object(pack: bytes, at: int, size: int) -> tuple[bytes, int]:
+    """How the object that is compressed there begins, and where it ends."""
+    unpacker, prefix, step = zlib.decompressobj(), b"", min(size + 64, _PIECE_BYTES)
+    while not unpacker.eof:
+        piece = pack[at : at + step]
+        unpacked = unpacker.decompress(piece, size + 1)
+        at, size, prefix = at + len(piece), size - len(unpacked), (prefix + unpacked[:20])[:20]
+        if size < 0 or not piece:
+            raise ValueError("an object of the pack has another size than it says")
+    return prefix, at - len(unpacker.unused_data)

@@ -1,0 +1,81 @@
+"""Other routes, called for the caller: each is judged, held and recorded as if it had come by itself."""
+
+from __future__ import annotations
+
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+import msgspec
+from msgspec.structs import replace
+
+from node.api.change_requests.capture import CapturedCall
+from node.api.change_requests.replay import ReplayedRequest
+from node.api.responses.replies import Reply
+from node.api.server import ApiRequest, Call
+from node.caller import acting_as
+from node.errors import Unavailable
+from node.features.templates.instantiation.messages import BuiltWorkflow, MissingRequirement
+
+lookups_max: Final = 200
+"""Of connections, and of workflows; further ones count as there."""
+
+
+async def call_route(call: Call, method: str, path: str, body: bytes = b"") -> Reply:
+    """Its answer, whatever the status."""
+    route, parameters = call.server.router.match(method, path)
+    key = call.request.headers.get("Idempotency-Key")
+    headers = (("Idempotency-Key", key),) if key and body else ()
+    stored_call = CapturedCall(route.name, method, path, "application/json" if body else "", body, headers)
+    request = ReplayedRequest(stored_call, call.caller.request_id)
+    request.remote = call.caller.address
+    inner = Call(cast(ApiRequest, request), route, parameters, call.server, replace(call.caller, asks=""))
+    with acting_as(call.caller):  # which is put back
+        reply = await call.server.dispatch_inner(inner)
+    if not isinstance(reply, Reply):
+        raise Unavailable("the connection has ended")
+    return reply
+
+
+async def get_resource(call: Call, *path: str) -> Any:
+    """What stands at /v1/…, with each member undecoded. None: nothing does; {}: it is not for the caller to know.
+    Raises Unavailable."""
+    reply = await call_route(call, "GET", "/".join(["/v1", *(quote(part, safe="") for part in path)]))
+    if reply.status == 429 or reply.status >= 500:
+        raise Unavailable(msgspec.json.decode(reply.body).get("detail", "the node is stopping"))
+    if reply.status == 200:
+        return msgspec.json.decode(reply.body, type=dict[str, msgspec.Raw])
+    return {} if reply.status in (401, 403) else None
+
+
+async def find_missing_requirements(
+    call: Call, built: BuiltWorkflow, workflow_id: str
+) -> list[MissingRequirement]:
+    """In the order in which they can be mended."""
+    needs, missing = built.needs, list(built.lacks)
+    connections = [
+        *((each.name, each.type) for each in needs.connections),
+        *((name, "http") for name in needs.clients),
+    ]
+    for name, type in connections[:lookups_max]:
+        connection = await get_resource(call, "connections", name)
+        actual_type = msgspec.json.decode(connection["type"]) if connection else type
+        if connection is None:
+            of = f" of type {type}" if type else ""
+            missing.append(MissingRequirement("connection", name, f"there is no connection {name}{of}", type))
+        elif type and actual_type != type:
+            missing.append(
+                MissingRequirement(
+                    "connection", name, f"the connection {name} is of type {actual_type}, not {type}", type
+                )
+            )
+    if needs.secrets and (listed := await get_resource(call, "secrets")):
+        names = {each["name"] for each in msgspec.json.decode(listed["secrets"])}
+        missing += [
+            MissingRequirement("secret", name, f"there is no secret {name}")
+            for name in needs.secrets
+            if name not in names
+        ]
+    for name in needs.workflows[:lookups_max]:
+        if name != workflow_id and await get_resource(call, "workflows", name) is None:
+            missing.append(MissingRequirement("workflow", name, f"no workflow {name} is registered"))
+    return missing

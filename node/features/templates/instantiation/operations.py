@@ -1,0 +1,233 @@
+"""Trying, using and updating, from the request to the answer."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Raw
+from msgspec.structs import replace
+
+from node.api.requests.idempotency import key_as_sent
+from node.api.responses.problems import ApiError
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.server import Call
+from node.authorization.evaluator import SOME
+from node.authorization.permissions import Permission
+from node.caller import DRY_RUN, acting_as
+from node.errors import AgreementNeeded, Conflict, Forbidden, Problem, RequestInvalid, Unsigned
+from node.features.editor.test_runs.sample_runs.cluster_run import start_sample_run, verdict_reply
+from node.features.templates.background import TemplateService
+from node.features.templates.gallery import GalleryTemplate, template_for
+from node.features.templates.instantiation.bodies import (
+    TemplateTrialBody,
+    TemplateUpdateBody,
+    TemplateUseBody,
+)
+from node.features.templates.instantiation.internal_calls import (
+    call_route,
+    find_missing_requirements,
+    get_resource,
+)
+from node.features.templates.instantiation.messages import (
+    BuiltWorkflow,
+    MissingRequirement,
+    PreparedSampleRun,
+    TemplateJob,
+    TemplateJobRejected,
+)
+from node.features.templates.instantiation.origins import workflow_with_origin
+
+T = TypeVar("T", BuiltWorkflow, PreparedSampleRun)
+
+_NAMED_MAX: Final = 10  # in a refusal
+
+
+async def run_on_sample(call: Call, fields: TemplateTrialBody) -> AnyReply:
+    """See `api.try_template`."""
+    source = await _template_of(call)
+    prepared = await _run_job(
+        call, PreparedSampleRun, source, fields.answers, task="try", sample=fields.sample
+    )
+    key = key_as_sent(call, None)
+    try:
+        verdict = await start_sample_run(
+            call, prepared.workflow, prepared.values, wait_s=fields.wait_s, name=prepared.sample, key=key
+        )
+    except AgreementNeeded as error:
+        if fields.asks_others:
+            raise
+        raise Forbidden(error.message) from None
+    return verdict_reply(verdict | {"sample": prepared.sample})
+
+
+async def create_workflow(call: Call, fields: TemplateUseBody) -> AnyReply:
+    """See `api.use_template`."""
+    await _check_author(call)
+    source = await _template_of(call)
+    card, id = source.entry.card_object(), fields.id or source.entry.name
+    _check_offered(source, fields.hash)
+    built = await _run_job(call, BuiltWorkflow, source, fields.answers, task="use", workflow_id=id)
+    missing, existing = (
+        await find_missing_requirements(call, built, id),
+        await get_resource(call, "workflows", id),
+    )
+    version = msgspec.json.decode(existing["version"]) if existing else None
+    response = _response_fields(id, built, missing) | {"existing_version": version}
+    if fields.dry_run:
+        return Reply(as_json(response))
+    _check_complete(built, () if fields.despite_lacks else missing)
+    registration = {
+        "name": card["title"],
+        "description": card["description"],
+        "if_version": fields.if_version,
+        "hold": fields.hold,
+        "reason": fields.reason or f"made from {_versioned_name(source)}",
+        "check_callers": True,
+    }
+    return await _register(call, response, registration)
+
+
+async def update_workflow(call: Call, fields: TemplateUpdateBody) -> AnyReply:
+    """See `api.update_from_template`."""
+    await _check_author(call)
+    with _as_reader(call):
+        view, origin = await workflow_with_origin(call)
+    source = await template_for(call, origin.catalogue, origin.name)
+    _check_offered(source, fields.hash)
+    payload, results = bytes(view.payload or b""), msgspec.json.encode(fields.results)
+    built = await _run_job(
+        call,
+        BuiltWorkflow,
+        source,
+        fields.answers,
+        task="update",
+        workflow_id=view.id,
+        payload=payload,
+        choices=fields.choices,
+        results=results,
+    )
+    missing = await find_missing_requirements(call, built, view.id)
+    response = _response_fields(view.id, built, missing) | {
+        "version": view.version,
+        "before": Raw(payload),
+        "from": {"version": origin.version, "hash": origin.hash},
+        "to": {"version": source.entry.version, "hash": source.entry.hash},
+        "is_current": built.is_current,
+    }
+    if fields.dry_run or built.is_current:
+        return Reply(as_json(response))
+    if fields.if_version not in (None, view.version):
+        text = f"{view.id} is at version {view.version}, not {fields.if_version}: somebody has changed it"
+        raise Conflict(f"{text}. Look at the update again")
+    _check_complete(built, () if fields.despite_lacks else missing)
+    if built.open:
+        advice = 'Give `choices`: "mine" or "template", by the keys of the conflicts.'
+        raise _conflict_error("you and the template have both changed", built.open, advice)
+    if built.failed and not fields.despite_samples:
+        advice = "Give `results` for steps of your own, or `despite_samples` if you mean it to differ."
+        raise _conflict_error("the result does not pass", built.failed, advice)
+    reason = f"updated to {_versioned_name(source)}{', despite its samples' * bool(built.failed)}"
+    registration = {
+        "name": view.name,
+        "description": view.description,
+        "if_version": view.version,
+        "if_hash": view.hash,
+        "hold": fields.hold,
+        "reason": fields.reason or reason,
+        "check_callers": not fields.force,
+    }
+    return await _register(call, response, registration)
+
+
+async def _check_author(call: Call) -> None:
+    """Also a dry run is for those who write workflows. The registration judges the one that it is about."""
+    with suppress(AgreementNeeded, Unsigned):
+        await call.check(Permission.WRITE, SOME)
+
+
+@contextmanager
+def _as_reader(call: Call) -> Iterator[None]:
+    """What is only looked up takes the permission to read, and nobody's agreement."""
+    caller = call.caller
+    with acting_as(
+        replace(caller, asks=Permission.WORKFLOWS.value, agreed=(DRY_RUN,)) if caller.asks else caller
+    ):
+        yield
+
+
+async def _template_of(call: Call) -> GalleryTemplate:
+    await call.check(Permission.WORKFLOWS, SOME)
+    return await template_for(call, call.parameters["catalogue"], call.parameters["name"])
+
+
+def _check_offered(source: GalleryTemplate, hash: str | None) -> None:
+    if why := source.entry.withdrawn:
+        advice = "Take another one: `thaiyyal-node templates search`. What is made from it goes on as it is."
+        text = f"{source.catalogue}/{source.entry.name} is withdrawn: {why}"
+        raise ApiError("conflict", text, what_to_do=advice)
+    if hash not in (None, source.entry.hash):
+        raise Conflict(
+            f"the template has changed meanwhile, and is {_versioned_name(source)}: look at it again"
+        )
+
+
+def _check_complete(built: BuiltWorkflow, missing: Sequence[MissingRequirement]) -> None:
+    if built.unanswered:
+        problems = [Problem(f"answers.{name}", "is required") for name in built.unanswered]
+        raise RequestInvalid(f"the template needs answers: {', '.join(built.unanswered)}", problems=problems)
+    if missing:
+        advice = "Make what lacks, or give `despite_lacks`: its executions fail until it is there."
+        raise _conflict_error("the workflow could not run", [each.why for each in missing], advice)
+
+
+def _conflict_error(what: str, things: Sequence[str], advice: str) -> ApiError:
+    more = f"; and {len(things) - _NAMED_MAX} more" if len(things) > _NAMED_MAX else ""
+    return ApiError("conflict", f"{what}: {'; '.join(things[:_NAMED_MAX])}{more}", what_to_do=advice)
+
+
+async def _run_job(
+    call: Call, kind: type[T], source: GalleryTemplate, answers: dict[str, Any], **more: Any
+) -> T:
+    job = TemplateJob(
+        catalogue=source.catalogue,
+        name=source.entry.name,
+        files=source.files,
+        answers=msgspec.json.encode(answers),
+        packages=[] if kind is PreparedSampleRun else list((await call.node.catalog.shelf()).values()),
+        loaded=[each["name"] for each in call.node.step_types()],
+        **more,
+    )
+    result = await call.node.service(TemplateService).filling.carry_out(job, who=call.caller.subject)
+    if isinstance(result, TemplateJobRejected):
+        raise RequestInvalid(result.message, problems=[Problem(*each) for each in result.problems])
+    assert isinstance(result, kind)
+    return result
+
+
+def _response_fields(id: str, built: BuiltWorkflow, missing: list[MissingRequirement]) -> dict[str, Any]:
+    return {
+        "id": id,
+        "workflow": Raw(built.workflow),
+        "needs": built.needs,
+        "lacks": missing,
+        "unanswered": built.unanswered,
+        **{name: Raw(value) for name, value in built.told.items()},
+        "registered": None,
+    }
+
+
+async def _register(call: Call, response: dict[str, Any], fields: dict[str, Any]) -> AnyReply:
+    """A refusal, and where it waits for others, as the registration says it."""
+    body = msgspec.json.encode({"id": response["id"], "workflow": response["workflow"], **fields})
+    reply = await call_route(call, "POST", "/v1/workflows", body)
+    if reply.status not in (200, 201):
+        return reply
+    document = response | {"registered": Raw(reply.body.strip())}
+    return Reply(as_json(document), status=reply.status, headers=reply.headers)
+
+
+def _versioned_name(source: GalleryTemplate) -> str:
+    return f"{source.catalogue}/{source.entry.name} {source.entry.version}"

@@ -1,0 +1,69 @@
+"""A sample of an execution: from its recording, which alone has the results of steps in loops."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from node.coordinator.leader.reads.views import nobody_runs, view_of
+from node.coordinator.replay.jobs import RecordingJob, RecordingReader
+from node.errors import Conflict, NotRecorded, TooLarge
+from node.features.editor.test_runs.planning.editor_workflow import parse_workflow_json
+from node.features.editor.test_runs.planning.sample_definition import load_with_placeholders
+from node.features.editor.test_runs.sample_runs.finished_run import read_finished_run
+from node.features.templates.format.parameters import value_at
+from node.features.templates.format.publishing.execution_sample import (
+    masked_paths,
+    sample_results,
+    to_sample_json,
+)
+from node.features.templates.format.template import FILE_BYTES_MAX
+from node.language import codec
+from node.language.definition import LoadError
+from node.language.mocks.provided_results import PREFIX, TEST_RUN_KEY
+
+
+class BuildExecutionSample(RecordingJob[bytes], frozen=True, tag="DrawSample"):
+    """The answer is that of the route, sealed."""
+
+    def execute(self, reading: RecordingReader) -> bytes:
+        reading.mask_all_classified()
+        timeline = reading.timeline(self.id)
+        x, definition = timeline.record, timeline.definition
+        if x.status not in ("completed", "failed"):
+            raise Conflict(
+                f"execution {self.id} is {x.status or 'not at its end'}: take one that has completed or failed"
+            )
+        if not (timeline.last and definition.payload) or timeline.exact_until is not None:
+            text = f"execution {self.id} has no whole recording, of which a sample is made: run the workflow again"
+            raise NotRecorded(text, last_event=timeline.last, exact_until=timeline.exact_until)
+        tree = parse_workflow_json(definition.payload)
+        if TEST_RUN_KEY in tree:
+            raise Conflict(f"execution {self.id} is a trial: take one whose steps have really run")
+        try:
+            plan = load_with_placeholders(tree).plan
+        except LoadError as error:
+            raise Conflict(
+                f"the definition of execution {self.id} does not load here: {error.text}"
+            ) from None
+        results = {(each.step, each.path): each.value for each in timeline.results if each.value}
+        view = view_of(x, definition.plan, nobody_runs, steps=True)
+        runs = read_finished_run(view, results, reading.decrypt, reading.decrypt_text).runs
+        inputs = {} if x.context is None else reading.decrypt(x.context)
+        if type(inputs) is dict:
+            inputs = {name: each for name, each in inputs.items() if not name.startswith(PREFIX)}
+        sample = {
+            "now": f"{datetime.fromtimestamp(x.created_at, UTC):%Y-%m-%dT%H:%M:%SZ}",
+            "inputs": to_sample_json(inputs),
+            "results": sample_results(plan, runs, reading.masked),
+        }
+        withheld = []
+        for path in masked_paths(sample, reading.masked):
+            holder = value_at(sample, path[:-1])
+            withheld.append({"place": ".".join(map(str, path)), "mask": holder[path[-1]]})
+            holder[path[-1]] = None
+        if len(codec.encode(sample)) > FILE_BYTES_MAX:
+            raise TooLarge(f"a sample of execution {self.id} would have more than 1 MiB: take a smaller one")
+        head = {"id": self.id, "workflow_id": x.workflow_id, "status": x.status}
+        return reading.encrypt(
+            head | {"sample": sample, "withheld": withheld, "steps": sorted({run.id for run in runs})}
+        )

@@ -1,0 +1,104 @@
+"""Where texts have what the vault keeps for a tenant.
+
+An answer confirms a guess. So only those values are looked for that the caller may set, and only whole ones: a part
+that matched would let them be guessed letter by letter. One call holds a million guesses, which is all that a PIN or a
+word needs: so short values are looked for only for an admin.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import json
+
+from node.api.server import Call
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission, permits
+from node.errors import Forbidden, Overloaded, TooLarge
+from node.features.templates.format.publishing.fragments import leaves
+from node.worker.data_protection.redaction import PART_CHARS_MIN, iter_encoded_forms
+
+searched_chars_max: Final = 2 * 1024 * 1024
+found_max: Final = 1000
+unguessable_chars_min: Final = 16
+searches_max: Final = 2
+"""At one node; one more is refused."""
+
+
+class ActiveSecretSearches:
+    """Those under way at a node."""
+
+    count = 0
+
+
+async def search_for_secrets(call: Call, texts: Sequence[str]) -> dict[str, Any]:
+    """Raises TooLarge, Overloaded, KeyMissing, Unavailable."""
+    if sum(map(len, texts)) > searched_chars_max:
+        raise TooLarge(
+            f"the texts may have {searched_chars_max:,} characters (limit: searched_chars_max): send fewer"
+        )
+    searches = call.server.singleton(ActiveSecretSearches)
+    if searches.count >= searches_max:
+        raise Overloaded(
+            "others have texts searched for secrets here; ask again in a moment", limit="searches_max"
+        )
+    searches.count += 1
+    try:
+        values, skipped = await _searchable_values(call)
+        found = await asyncio.to_thread(lambda: list(islice(_matches(texts, values), found_max + 1)))
+    finally:
+        searches.count -= 1
+    return {"found": found[:found_max], "more": len(found) > found_max, "passed_over": skipped}
+
+
+async def _searchable_values(call: Call) -> tuple[list[tuple[PolicyResource, str]], int]:
+    vault, tenant = call.node.vault, call.caller.tenant
+    await vault.catch_up(tenant)
+    values, skipped = [], len(vault.links(tenant))
+    chars_min = PART_CHARS_MIN if permits(call.caller, Permission.ACCESS) else unguessable_chars_min
+    for (kind, name), row in sorted(vault.rows_of(tenant).items(), key=lambda each: each[0]):
+        if kind not in ("secret", "credentials") or not row.value:
+            continue
+        thing = PolicyResource("Secret" if kind == "secret" else "Connection", name)
+        try:
+            await call.check(Permission.WRITE, thing)
+        except Forbidden:
+            skipped += 1
+            continue
+        fields = (
+            vault.secrets(tenant, [name])
+            if kind == "secret"
+            else json.decode(vault.decrypt_credentials(tenant, name, row.value))
+        )
+        texts = [each for _, each in leaves(fields) if isinstance(each, str) and each]
+        long = [each for each in texts if len(_bare_value(each)) >= chars_min]
+        skipped += len(long) < len(texts)
+        values += [(thing, each) for each in long]
+    return values, skipped
+
+
+def _bare_value(value: str) -> str:
+    """Without the spaces around it, and the scheme of a header."""
+    scheme, _, key = value.strip().partition(" ")
+    return (key if key and scheme.lower() in ("bearer", "basic", "token") else value).strip()
+
+
+def _matches(texts: Sequence[str], values: list[tuple[PolicyResource, str]]) -> Iterator[dict[str, Any]]:
+    joined = "\0".join(texts)
+    for thing, value in values:
+        parts = {value, value.strip(), _bare_value(value)}
+        forms = {form for part in parts for form in iter_encoded_forms(part) if form in joined}
+        longest_first = sorted(forms, key=lambda form: (-len(form), form))
+        for number, text in enumerate(texts) if forms else ():
+            if form := next((each for each in longest_first if each in text), ""):
+                start = text.index(form)
+                yield {
+                    "text": number,
+                    "start": start,
+                    "end": start + len(form),
+                    "kind": thing.kind.lower(),
+                    "name": thing.name,
+                }

@@ -1,0 +1,114 @@
+"""What is asked about catalogues. Whoever changes one vouches for its signature, so no worker's word does."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.cluster.rpc.queries import Mutation, Query
+from node.coordinator.state.audit.audit_records import CLUSTER
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import encode
+from node.errors import NotFound
+from node.features.templates import state
+from node.features.templates.instantiation.queries import ListTemplateOrigins
+from node.features.templates.publishing.queries import GetExecutionSample
+from node.features.templates.state import CATALOGUES, Catalogue, StoredEdition
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+__all__ = ["GetExecutionSample", "ListTemplateOrigins"]  # questions are looked for here
+
+
+class CatalogueListing(Struct, frozen=True, array_like=True):
+    """A catalogue, without the list of its payloads."""
+
+    owner: str
+    name: str
+    row: Catalogue
+
+
+class ListCatalogues(Query[list[CatalogueListing]], frozen=True, tag=1):
+    """Those of a tenant and of the cluster, in order of names."""
+
+    method = "engine.catalogues"
+    asked_by = "any node"
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> list[CatalogueListing]:
+        found = [
+            CatalogueListing(owner, name, replace(row, taken=replace(row.taken, payloads=())))
+            for (owner, name), row in CATALOGUES.of(leader.state).items()
+            if owner in (self.tenant, CLUSTER)
+        ]
+        return sorted(found, key=lambda each: each.name)
+
+
+class CheckCanAddCatalogue(Query[str], frozen=True, tag=2):
+    """For a new catalogue, before it is fetched; "": there is."""
+
+    method = "engine.catalogues"
+    owner: str
+    name: str
+
+    async def execute(self, leader: Coordinator) -> str:
+        try:
+            state.check_can_add_catalogue(leader.state, self.owner, self.name)
+        except Refusal as refusal:
+            return refusal.message
+        return ""
+
+
+class AddCatalogueMutation(Mutation[None], frozen=True, tag=400):
+    """Raises Conflict."""
+
+    owner: str
+    name: str
+    row: Catalogue
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(state.AddCatalogue(self.owner, self.name, self.row), size=len(encode(self.row)))
+
+
+class RenewCatalogueMutation(Mutation[None], frozen=True, tag=401):
+    """Raises NotFound, Conflict."""
+
+    owner: str
+    name: str
+    revision: str
+    taken: StoredEdition
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        command = state.RenewCatalogue(self.owner, self.name, self.revision, self.taken)
+        await leader.propose(command, size=len(encode(self.taken)))
+
+
+class RecordCatalogueCheckMutation(Mutation[None], frozen=True, tag=402):
+    """Raises NotFound."""
+
+    owner: str
+    name: str
+    revision: str
+    problem: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(state.RecordCatalogueCheck(self.owner, self.name, self.revision, self.problem))
+
+
+class RemoveCatalogueMutation(Mutation[None], frozen=True, tag=403):
+    """Raises NotFound."""
+
+    asked_by = "any node"
+    owner: str
+    name: str
+    revision: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        try:
+            await leader.propose(state.RemoveCatalogue(self.owner, self.name, self.revision))
+        except NotFound:
+            if not in_doubt:
+                raise

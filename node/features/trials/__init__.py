@@ -1,1 +1,0 @@
-"""Steps of a drawing are tried on real values, and expressions show theirs."""

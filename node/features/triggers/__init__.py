@@ -1,0 +1,3 @@
+"""Workflows that start by themselves: at due times, by events and hooks."""
+
+STABLE_ID = "schedules"

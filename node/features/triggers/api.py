@@ -1,0 +1,657 @@
+"""/v1/schedules and /v1/calendars: workflows that start when they are due."""
+
+from __future__ import annotations
+
+import re
+from datetime import timedelta
+from hashlib import sha256
+from secrets import token_hex
+from typing import Annotated, Any, Final, Literal, cast, get_args
+
+from msgspec import Meta, Struct
+from msgspec import json as msgspec_json
+from msgspec.structs import replace
+
+from node import clocks
+from node.api.ids import new_execution_id
+from node.api.openapi.schema import (
+    CREATE_PROBLEMS,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    TEXT,
+    UPDATE_PROBLEMS,
+    VALIDATED_UPDATE_PROBLEMS,
+    query,
+)
+from node.api.requests.bodies import ReasonText, ShortText, reader_of
+from node.api.requests.idempotency import idempotency_key_of, key_as_sent
+from node.api.responses.problems import ApiError, invalid_query, invalid_value
+from node.api.responses.render import execution_reply, page_json
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.authorization.permissions import Permission, permits
+from node.caller import DRY_RUN, acting_as
+from node.errors import ThaiyyalError
+from node.features.triggers.backfills.queries import ChangeBackfill, ListBackfills, PlanBackfill, PutBackfill
+from node.features.triggers.definition import (
+    ScheduleBody,
+    definition_of,
+    with_default_secret,
+    with_interval_start,
+)
+from node.features.triggers.deliveries.queries import GetDelivery
+from node.features.triggers.deliveries.routes import receive_webhook as receive_webhook
+from node.features.triggers.deliveries.routes import send_events as send_events
+from node.features.triggers.deliveries.routes import verify_cloudevents_url as verify_cloudevents_url
+from node.features.triggers.deliveries.routes import verify_webhook_url as verify_webhook_url
+from node.features.triggers.message_triggers.api import build_replay_request
+from node.features.triggers.message_triggers.api import dry_run as dry_run
+from node.features.triggers.message_triggers.api import seek_trigger as seek_trigger
+from node.features.triggers.message_triggers.validation import PositionPolicy
+from node.features.triggers.openapi import SCHEMAS as SCHEMAS
+from node.features.triggers.queries import (
+    DeleteCalendar,
+    DeleteSchedule,
+    GetSchedule,
+    GetScheduleLog,
+    ListCalendars,
+    ListScheduledTimes,
+    ListSchedules,
+    PauseSchedule,
+    PlanManualRun,
+    PutCalendar,
+    PutSchedule,
+    RotateWebhookUrl,
+    read_definition,
+)
+from node.features.triggers.recurrence.calendar import parse_calendar
+from node.features.triggers.recurrence.errors import WhenInvalid
+from node.features.triggers.render import (
+    backfill_object,
+    calendar_object,
+    describe_when,
+    log_entry_object,
+    schedule_object,
+    scheduled_time_object,
+)
+from node.features.triggers.rows import RunClaim
+from node.features.triggers.run_requests import run_request
+from node.features.triggers.validation import validate_schedule
+from node.features.triggers.views import ScheduleView
+from node.language import codec
+from node.language.datetimes import parse_iso_datetime
+from node.language.v2.expressions.time_zones import from_local_time, zone_of
+
+TAG: Final = "schedules"
+TAG_ABOUT: Final = "Workflows that start when they are due, and what became of each due time"
+
+_NAME: Final = re.compile(r"[A-Za-z0-9._~-]{1,100}", re.ASCII)
+_UNTIL: Final = query(
+    "until",
+    TEXT,
+    "Up to this time, or to the end of this day. On the clocks of the schedule, unless it has an offset.",
+)
+_FROM: Final = query(
+    "from", TEXT, "From this day or time on, also in the past: those that the present rule has there."
+)
+
+
+_IF_REVISION: Final = query(
+    "if_revision",
+    {"type": "integer", "minimum": 0},
+    "Only in place of this revision; 0: only a new one.",
+)
+_POSITIONS: Final = query(
+    "positions",
+    {"enum": ["keep", "forget"]},
+    "Where fields of its trigger change: it reads the same messages as before, or begins anew.",
+)
+
+
+class ScheduleChange(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/schedules/{name}/pause`, `/resume`. `reason` is shown with each due time that it skips."""
+
+    reason: ReasonText = ""
+
+
+class RunBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/schedules/{name}/run`. `time`: a due time of the past, on the clocks of the schedule unless it has an
+    offset; without it the run covers the time since the last one. `delivery`: what the hook was sent, by its id in the
+    log, or the execution of a refused message. Under one `key` (or header Idempotency-Key)
+    one run is started, however often it is sent."""
+
+    time: Annotated[str, Meta(max_length=40)] | None = None
+    delivery: Annotated[str, Meta(max_length=40)] | None = None
+    key: ShortText | None = None
+
+
+class BackfillBody(Struct, frozen=True, forbid_unknown_fields=True, rename={"from_": "from"}):
+    """`POST /v1/schedules/{name}/backfills`. Days and times without an offset are on the clocks of the schedule. A day
+    as `to` is no longer in it. Under one `key` (or header Idempotency-Key) it is started once, however often it is
+    sent."""
+
+    from_: Annotated[str, Meta(max_length=40)]
+    to: Annotated[str, Meta(max_length=40)]
+    max: Annotated[int, Meta(ge=1, le=1000)] = 1
+    again: bool = False
+    dry_run: bool = False
+    key: ShortText | None = None
+
+
+class PreviewBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/schedules:preview`: when would this be due?"""
+
+    when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
+    calendar: str | None = None
+    on_closed: Literal["skip", "next_open", "previous_open"] = "skip"
+    spread: str | None = None
+    count: Annotated[int, Meta(ge=1, le=100)] = 5
+
+
+class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`PUT /v1/calendars/{name}`: `open` weekdays, `closed` days (`on`) and times (`from`, `to`), and `until` when
+    these are known. Times are on the clocks of each schedule's zone."""
+
+    open: Annotated[list[str], Meta(min_length=1, max_length=7)] | None = None
+    closed: Annotated[list[dict[str, str]], Meta(max_length=10_000)] = []
+    until: Annotated[str, Meta(max_length=40)] | None = None
+
+
+# ---- schedules ---------------------------------------------------------------------------------------------------
+
+
+async def _schedule_before(call: Call) -> object:
+    return schedule_object(await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"])))[
+        "definition"
+    ]
+
+
+@Route(
+    "PUT /v1/schedules/{name}",
+    "putSchedule",
+    Permission.WRITE,
+    {200: "Schedule"},
+    body=ScheduleBody,
+    parameters=(_IF_REVISION, _POSITIONS),
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="schedules name",
+    before=_schedule_before,
+)
+async def put_schedule(call: Call) -> AnyReply:
+    """Make or change a schedule; the answer has when it is due next. It never starts the past."""
+    revision = call.query().integer("if_revision", -1)
+    fields = await call.read(ScheduleBody)
+    positions = call.query().get("positions") or ""
+    if positions not in get_args(PositionPolicy):
+        raise invalid_query("positions", "is keep or forget")
+    text, inputs = await validate_schedule(call, _validated_name(call), fields)
+    view = await call.call_leader(
+        PutSchedule(
+            call.caller.tenant,
+            _validated_name(call),
+            text,
+            inputs,
+            None if revision < 0 else revision,
+            codec.encode(token_hex(16)) if "hook" in fields.when else None,
+            cast(PositionPolicy, positions),
+        )
+    )
+    return _schedule_reply(call, view)
+
+
+def _schedule_reply(call: Call, view: ScheduleView) -> AnyReply:
+    """Who may write it sees the address of its hook."""
+    found = schedule_object(view)
+    if view.hook is not None and (call.caller.asks or permits(call.caller, Permission.WRITE)):
+        base = next(iter(call.node.settings.public_urls), "").rstrip("/")
+        path = f"/v1/hooks/{call.caller.tenant}/{view.name}/{codec.decode(view.hook)}"
+        found["address"] = base + path
+    return Reply(as_json(found))
+
+
+@Route(
+    "GET /v1/schedules",
+    "listSchedules",
+    Permission.READ,
+    {200: "SchedulePage"},
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def list_schedules(call: Call) -> AnyReply:
+    """Schedules in the order of their names, each with its next due time and its last run."""
+    query = call.query()
+    page = await call.call_leader(
+        ListSchedules(call.caller.tenant, query.integer("limit", 100), query.get("cursor"))
+    )
+    return Reply(page_json("items", list(map(schedule_object, page.items)), page.cursor))
+
+
+@Route(
+    "GET /v1/schedules/{name}",
+    "getSchedule",
+    Permission.READ,
+    {200: "Schedule"},
+    problems=(404, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_schedule(call: Call) -> AnyReply:
+    """One of them, with its next due times."""
+    call.query()
+    return _schedule_reply(
+        call, await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
+    )
+
+
+@Route(
+    "POST /v1/schedules/{name}/address",
+    "replaceHookAddress",
+    Permission.WRITE,
+    {200: "Schedule"},
+    problems=(404, 409, 429, 503, 507),
+    resource=CHECKED_ON_LOOKUP,
+    is_secret=True,
+    row="schedules name",
+)
+async def rotate_webhook_url(call: Call) -> AnyReply:
+    """Another address for the hook, where somebody knows it who should not. The one before leads nowhere."""
+    call.query()
+    key = codec.encode(token_hex(16))
+    return _schedule_reply(
+        call, await call.call_leader(RotateWebhookUrl(call.caller.tenant, call.parameters["name"], key))
+    )
+
+
+@Route(
+    "DELETE /v1/schedules/{name}",
+    "deleteSchedule",
+    Permission.WRITE,
+    {204: None},
+    problems=(404, 409, 429, 503, 507),
+    resource=CHECKED_ON_LOOKUP,
+    row="schedules name",
+    before=_schedule_before,
+)
+async def delete_schedule(call: Call) -> AnyReply:
+    """Forget a schedule. Runs under way go on; those that wait for their turn are cancelled."""
+    call.query()
+    await call.call_leader(DeleteSchedule(call.caller.tenant, call.parameters["name"]))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "GET /v1/schedules/{name}/next",
+    "getDueTimes",
+    Permission.READ,
+    {200: "DueTimes"},
+    parameters=(_FROM, _UNTIL, LIMIT_QUERY),
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_scheduled_times(call: Call) -> AnyReply:
+    """The due times to come, with what is odd about them."""
+    query = call.query()
+    view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
+    zone = definition_of(view.definition).zone
+    until = query.get("until")
+    limit = query.integer("limit", 500 if until is not None else 10)
+    last = None if until is None else _parse_until(until, zone)
+    since = None
+    if (first := query.get("from")) is not None:
+        since = _parse_local_time(first, zone, "from") - 1.0  # what is due at that moment is among them
+    found = await call.call_leader(
+        ListScheduledTimes(call.caller.tenant, view.name, last, limit, since=since)
+    )
+    return Reply(
+        as_json(
+            {
+                "in_words": describe_when(view.definition),
+                "items": [scheduled_time_object(due, zone) for due in found],
+            }
+        )
+    )
+
+
+@Route(
+    "POST /v1/schedules:preview",
+    "previewSchedule",
+    Permission.READ,
+    {200: "DueTimes"},
+    body=PreviewBody,
+    problems=(400, 404, 408, 413, 415, 503),
+)
+async def preview(call: Call) -> AnyReply:
+    """When a schedule that says this would be due. Nothing is kept."""
+    fields = await call.read(PreviewBody)
+    given = {name: value for name in PreviewBody.__struct_fields__ if (value := getattr(fields, name))}
+    del given["count"]
+    given["when"] = with_default_secret(fields.when, "preview")
+    definition_json = msgspec_json.encode({"workflow": "preview", **given})
+    reader_of(ScheduleBody).decode(definition_json)  # raises what PUT would answer
+    text = with_interval_start(definition_json, clocks.wall())
+    zone = read_definition(text).zone
+    found = await call.call_leader(
+        ListScheduledTimes(call.caller.tenant, "preview", None, fields.count, text)
+    )
+    return Reply(
+        as_json(
+            {"in_words": describe_when(text), "items": [scheduled_time_object(due, zone) for due in found]}
+        )
+    )
+
+
+@Route(
+    "GET /v1/schedules/{name}/log",
+    "getScheduleLog",
+    Permission.READ,
+    {200: "ScheduleLog"},
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 404, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def get_log(call: Call) -> AnyReply:
+    """What became of each due time, newest first: started, skipped or missed, and why."""
+    query = call.query()
+    cursor = query.get("cursor")
+    if cursor is not None and not re.fullmatch(r"[0-9]{1,18}", cursor, re.ASCII):
+        raise invalid_query("cursor", "is not from a page before")
+    below = int(cursor) if cursor is not None else None
+    view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
+    zone = definition_of(view.definition).zone
+    page = await call.call_leader(
+        GetScheduleLog(call.caller.tenant, view.name, query.integer("limit", 100), below)
+    )
+    items = [log_entry_object(line, zone) for line in page.lines]
+    return Reply(page_json("items", items, str(page.cursor) if page.cursor is not None else None))
+
+
+@Route(
+    "POST /v1/schedules/{name}/pause",
+    "pauseSchedule",
+    Permission.OPERATE,
+    {200: "Schedule"},
+    body=ScheduleChange,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="schedule_places name",
+)
+async def pause_schedule(call: Call) -> AnyReply:
+    """Pause a schedule. Scheduled times are skipped; webhook deliveries and events are stored in a backlog."""
+    return await _pause(call, pause=True)
+
+
+@Route(
+    "POST /v1/schedules/{name}/resume",
+    "resumeSchedule",
+    Permission.OPERATE,
+    {200: "Schedule"},
+    body=ScheduleChange,
+    body_optional=True,
+    problems=UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="schedule_places name",
+)
+async def resume_schedule(call: Call) -> AnyReply:
+    """Resume a schedule from its next scheduled time, and run its backlog in order."""
+    return await _pause(call, pause=False)
+
+
+async def _pause(call: Call, *, pause: bool) -> AnyReply:
+    fields = await call.read(ScheduleChange)
+    view = await call.call_leader(
+        PauseSchedule(call.caller.tenant, call.parameters["name"], pause, fields.reason)
+    )
+    return Reply(as_json(schedule_object(view)))
+
+
+@Route(
+    "POST /v1/schedules/{name}/run",
+    "runSchedule",
+    Permission.OPERATE,
+    {200: "Execution", 202: "Execution"},
+    body=RunBody,
+    body_optional=True,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="schedules name",
+)
+async def run_schedule(call: Call) -> AnyReply:
+    """Start a run: of this moment, or of a due time of the past that was missed, skipped or has failed."""
+    fields = await call.read(RunBody)
+    tenant, name = call.caller.tenant, call.parameters["name"]
+    time = None if fields.time is None else _parse_local_time(fields.time, await _schedule_zone(call), "time")
+    plan = await call.call_leader(PlanManualRun(tenant, name, time))
+    if fields.delivery is not None and definition_of(plan.definition).subscription is not None:
+        request = await build_replay_request(call, plan, fields.delivery)
+        request = replace(request, idempotency_key=key_as_sent(call, fields.key))
+    else:
+        request = run_request(
+            tenant,
+            name,
+            definition_of(plan.definition),
+            plan.inputs or b"",
+            time=plan.time,
+            since=plan.since,
+            claim=RunClaim(None, None, call.caller.subject, fields.delivery or ""),
+            event=codec.decode(await call.call_leader(GetDelivery(tenant, name, fields.delivery)))
+            if fields.delivery is not None
+            else None,
+            key=key_as_sent(call, fields.key),
+            by=call.caller,
+        )
+    # Inputs have the time in them: a repetition is one that asks for the same.
+    fingerprint = sha256(
+        "\n".join([name, fields.time or "", fields.delivery or ""]).encode("utf-8", "replace")
+    )
+    request = replace(request, is_literal=fields.delivery is not None, digest=fingerprint.digest())
+    [result] = await call.node.engine.start([request])
+    if isinstance(result, ThaiyyalError):
+        raise result
+    return execution_reply(result, is_new=True)
+
+
+# ---- backfills ---------------------------------------------------------------------------------------------------
+
+
+@Route(
+    "POST /v1/schedules/{name}/backfills",
+    "startBackfill",
+    Permission.OPERATE,
+    {200: "Backfill", 202: "Backfill"},
+    body=BackfillBody,
+    problems=VALIDATED_UPDATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+    row="schedules name",
+)
+async def start_backfill(call: Call) -> AnyReply:
+    """Start due times of the past, a few at a time; with `dry_run` only say which."""
+    fields = await call.read(BackfillBody)
+    tenant, name = call.caller.tenant, call.parameters["name"]
+    with acting_as(replace(call.caller, agreed=(DRY_RUN,)) if fields.dry_run else call.caller):
+        first, last = await _parse_time_range(call, fields.from_, fields.to)
+        plan = await call.call_leader(PlanBackfill(tenant, name, first, last, fields.max, fields.again))
+    if fields.dry_run:
+        return Reply(as_json(backfill_object(plan)))
+    key = idempotency_key_of(call, fields.key)
+    id = new_execution_id()[2:] if key is None else sha256(key.encode()).hexdigest()[:24]
+    if key is not None:
+        for known in await call.call_leader(ListBackfills(tenant, name)):
+            if known.id == id:
+                return Reply(as_json(backfill_object(known)), status=202)
+    if not plan.backfill.planned:
+        raise ApiError("conflict", f"nothing is to be done: {plan.backfill.left_out} due times are left out")
+    view = await call.call_leader(PutBackfill(tenant, name, id, plan.backfill))
+    return Reply(as_json(backfill_object(replace(view, zone=plan.zone))), status=202)
+
+
+async def _schedule_zone(call: Call) -> str:
+    """On whose clocks people mean what they type."""
+    view = await call.call_leader(GetSchedule(call.caller.tenant, call.parameters["name"]))
+    return definition_of(view.definition).zone
+
+
+async def _parse_time_range(call: Call, first: str, last: str) -> tuple[float, float]:
+    zone = await _schedule_zone(call)
+    since, until = _parse_local_time(first, zone, "from"), _parse_local_time(last, zone, "to")
+    if ":" not in last:
+        until -= 1.0  # a day: what is due at its first moment is not meant
+    if until <= since:
+        raise invalid_value("to", "must be after `from`")
+    return since, until
+
+
+@Route(
+    "GET /v1/schedules/{name}/backfills",
+    "listBackfills",
+    Permission.READ,
+    {200: "BackfillPage"},
+    problems=(404, 503),
+    resource=CHECKED_ON_LOOKUP,
+)
+async def list_backfills(call: Call) -> AnyReply:
+    """Those of a schedule, newest first."""
+    call.query()
+    views = await call.call_leader(ListBackfills(call.caller.tenant, call.parameters["name"]))
+    return Reply(page_json("items", list(map(backfill_object, views)), None))
+
+
+def _backfill_action_route(change: str) -> Route:
+    path = f"/v1/schedules/{{name}}/backfills/{{id}}/{change}"
+    return Route(
+        f"POST {path}",
+        f"{change}Backfill",
+        Permission.OPERATE,
+        {200: "Backfill"},
+        problems=UPDATE_PROBLEMS,
+        resource=CHECKED_ON_LOOKUP,
+        row="schedules name",
+    )
+
+
+@_backfill_action_route("pause")
+async def pause_backfill(call: Call) -> AnyReply:
+    """Start nothing more of it for now."""
+    return await _change_backfill(call, "paused")
+
+
+@_backfill_action_route("resume")
+async def resume_backfill(call: Call) -> AnyReply:
+    """Let it go on."""
+    return await _change_backfill(call, "running")
+
+
+@_backfill_action_route("cancel")
+async def cancel_backfill(call: Call) -> AnyReply:
+    """End it. What runs of it goes on."""
+    return await _change_backfill(call, "cancelled")
+
+
+async def _change_backfill(call: Call, status: Literal["running", "paused", "cancelled"]) -> AnyReply:
+    call.query()
+    tenant, name, id = call.caller.tenant, call.parameters["name"], call.parameters["id"]
+    return Reply(as_json(backfill_object(await call.call_leader(ChangeBackfill(tenant, name, id, status)))))
+
+
+# ---- calendars ---------------------------------------------------------------------------------------------------
+
+
+async def _calendar_before(call: Call) -> object:
+    [view] = (await call.call_leader(ListCalendars(call.caller.tenant, call.parameters["name"]))).items
+    return calendar_object(view)["definition"]
+
+
+@Route(
+    "PUT /v1/calendars/{name}",
+    "putCalendar",
+    Permission.WRITE,
+    {200: "Calendar"},
+    body=CalendarBody,
+    parameters=(_IF_REVISION,),
+    problems=CREATE_PROBLEMS,
+    row="calendars name",
+    before=_calendar_before,
+)
+async def put_calendar(call: Call) -> AnyReply:
+    """Say when it is closed. Schedules that go by it follow at once."""
+    revision = call.query().integer("if_revision", -1)
+    fields = await call.read(CalendarBody)
+    given: dict[str, Any] = {"closed": fields.closed}
+    if fields.open is not None:
+        given["open"] = fields.open
+    if fields.until is not None:
+        given["until"] = fields.until
+    try:
+        parse_calendar(given)
+    except WhenInvalid as error:
+        raise invalid_value(error.path, str(error)) from None
+    text, if_revision = msgspec_json.encode(given), None if revision < 0 else revision
+    view = await call.call_leader(PutCalendar(call.caller.tenant, _validated_name(call), text, if_revision))
+    return Reply(as_json(calendar_object(view)))
+
+
+@Route(
+    "GET /v1/calendars",
+    "listCalendars",
+    Permission.READ,
+    {200: "CalendarPage"},
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 503),
+)
+async def list_calendars(call: Call) -> AnyReply:
+    """In the order of their names; a page has fewer than `limit` where they are long."""
+    query = call.query()
+    limit, cursor = query.integer("limit", 100), query.get("cursor")
+    page = await call.call_leader(ListCalendars(call.caller.tenant, limit=limit, cursor=cursor))
+    return Reply(page_json("items", list(map(calendar_object, page.items)), page.cursor))
+
+
+@Route("GET /v1/calendars/{name}", "getCalendar", Permission.READ, {200: "Calendar"}, problems=(404, 503))
+async def get_calendar(call: Call) -> AnyReply:
+    """One of them."""
+    call.query()
+    [view] = (await call.call_leader(ListCalendars(call.caller.tenant, call.parameters["name"]))).items
+    return Reply(as_json(calendar_object(view)))
+
+
+@Route(
+    "DELETE /v1/calendars/{name}",
+    "deleteCalendar",
+    Permission.WRITE,
+    {204: None},
+    problems=(404, 409, 429, 503, 507),
+    row="calendars name",
+    before=_calendar_before,
+)
+async def delete_calendar(call: Call) -> AnyReply:
+    """Forget one that no schedule goes by."""
+    call.query()
+    await call.call_leader(DeleteCalendar(call.caller.tenant, call.parameters["name"]))
+    return Reply(b"", status=204, content_type="")
+
+
+def _validated_name(call: Call) -> str:
+    name = call.parameters["name"]
+    if not _NAME.fullmatch(name):
+        raise invalid_value("name", "has 1 to 100 of the characters A-Z a-z 0-9 . _ ~ -")
+    return name
+
+
+def _parse_local_time(text: str, zone: str, field: str) -> float:
+    try:
+        moment = parse_iso_datetime(text)
+    except ValueError as error:
+        raise invalid_value(field, f"is no day or time such as 2027-01-04: {error}") from None
+    if not 1970 < moment.year < 9000:
+        raise invalid_value(field, "is too far away")
+    return (moment if moment.tzinfo is not None else from_local_time(moment, zone_of(zone))).timestamp()
+
+
+def _parse_until(until: str, zone: str) -> float:
+    """A day is meant with all of it."""
+    moment = _parse_local_time(until, zone, "until")
+    if ":" in until:
+        return moment
+    return _parse_local_time(str(parse_iso_datetime(until) + timedelta(days=1)), zone, "until") - 1.0

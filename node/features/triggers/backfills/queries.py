@@ -1,0 +1,139 @@
+"""What any node may ask the leader about backfills."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.authorization.permissions import Permission
+from node.cluster.rpc.queries import Mutation, Query
+from node.features.triggers import state as commands
+from node.features.triggers.definition import definition_of
+from node.features.triggers.field_errors import invalid_field
+from node.features.triggers.lookups import completed_times, load_timetable, previous_scheduled_time
+from node.features.triggers.recurrence.watermarks import watermark_at
+from node.features.triggers.rows import BACKFILLS, Backfill
+from node.features.triggers.views import get_authorized_schedule
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_SHOWN_MAX: Final = 1000
+_BACKFILL_MAX: Final = 100_000
+"""Due times of one backfill: a year of every five minutes."""
+
+
+class BackfillView(Struct, frozen=True, array_like=True):
+    """A backfill, or what one would do: then it has no id."""
+
+    id: str
+    backfill: Backfill
+    times: list[float] = []  # the first due times that it starts
+    zone: str = "UTC"
+
+
+class PlanBackfill(Query[BackfillView], frozen=True, tag=7):
+    """What a backfill from one time to another would start. Raises NotFound, RequestInvalid."""
+
+    method = "engine.schedules"
+    asked_by = "any node"
+    tenant: str
+    name: str
+    first: float
+    last: float
+    most: int
+    again: bool
+
+    async def execute(self, leader: Coordinator) -> BackfillView:
+        key = self.tenant, self.name
+        schedule = get_authorized_schedule(leader, key)
+        timetable = load_timetable(leader.state, key, schedule)
+        definition = timetable.definition
+        if definition.rule is None:
+            raise invalid_field(
+                "from", f"{self.name!r} has no due times: events, a hook or messages start it"
+            )
+        last = min(self.last, leader.consensus_wall_time())
+        completed = frozenset() if self.again else await completed_times(leader, key, self.first, last)
+        watermark = first_watermark = watermark_at(self.first - 60.0, definition.zone)
+        times: list[float] = []
+        skipped = 0
+        scanned = 0
+        while (due := timetable.after(watermark)) is not None and due.time <= last:
+            watermark = due.mark
+            if due.time < self.first:
+                first_watermark = watermark
+            elif due.closed or due.time in completed:
+                skipped += 1
+            else:
+                times.append(due.time)
+            if len(times) + skipped > _BACKFILL_MAX:
+                raise invalid_field("to", f"more than {_BACKFILL_MAX} due times; take a shorter part")
+            scanned += 1
+            if scanned % 200 == 0:
+                await asyncio.sleep(0)
+        since = previous_scheduled_time(definition, times[0]) if times else self.first
+        by = leader.caller_names("")[0]
+        backfill = Backfill(
+            self.first,
+            last,
+            first_watermark,
+            self.most,
+            self.again,
+            by,
+            0.0,
+            planned=len(times),
+            left_out=skipped,
+            since=since,
+        )
+        return BackfillView("", backfill, times[:_SHOWN_MAX], definition.zone)
+
+
+class ListBackfills(Query[list[BackfillView]], frozen=True, tag=8):
+    """Of a schedule, newest first. Raises NotFound."""
+
+    method = "engine.schedules"
+    asked_by = "any node"
+    tenant: str
+    name: str
+
+    async def execute(self, leader: Coordinator) -> list[BackfillView]:
+        key, rows = (self.tenant, self.name), BACKFILLS.of(leader.state)
+        zone = definition_of(get_authorized_schedule(leader, key).definition).zone
+        ids = sorted(rows.keys_for(key), key=lambda id: -rows[(*key, id)].created_at)
+        return [BackfillView(id, rows[(*key, id)], zone=zone) for id in ids]
+
+
+class PutBackfill(Mutation[BackfillView], frozen=True, tag=126):
+    """Begin one that was planned. Raises NotFound, Overloaded."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    id: str
+    backfill: Backfill
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> BackfillView:
+        schedule = get_authorized_schedule(leader, (self.tenant, self.name))
+        leader.authorizer.check_workflow(schedule.workflow, also=Permission.START)
+        backfill = replace(self.backfill, left_out=0)
+        row = await leader.propose(commands.PutBackfillCommand(self.tenant, self.name, self.id, backfill))
+        return BackfillView(self.id, row)
+
+
+class ChangeBackfill(Mutation[BackfillView], frozen=True, tag=127):
+    """Pause it, let it go on, or cancel it. Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    id: str
+    status: Literal["running", "paused", "cancelled"]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> BackfillView:
+        get_authorized_schedule(leader, (self.tenant, self.name))
+        command = commands.ChangeBackfillCommand(self.tenant, self.name, self.id, self.status)
+        return BackfillView(self.id, await leader.propose(command))

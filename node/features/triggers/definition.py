@@ -1,0 +1,243 @@
+"""What a schedule says: the JSON that people write, and what is made of it. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Annotated, Any, Final, Literal
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import json as msgspec_json
+from msgspec.structs import force_setattr
+
+from node.api.requests.bodies import InputsObject, ShortText
+from node.api.requests.workflow_names import LabelName, WorkflowName
+from node.api.senders.signatures import check_scheme
+from node.features.triggers.message_triggers.subscription import TriggerSubscription, parse_subscription
+from node.features.triggers.recurrence.errors import WhenInvalid
+from node.features.triggers.recurrence.rules import RecurrenceRule, parse_rule
+from node.features.triggers.recurrence.watermarks import watermark_at
+from node.features.triggers.recurrence.zones import read_zone
+from node.language.durations import DurationInvalid, parse_duration_or_days
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError
+from thaiyyal.api.workflows.names import format_pinned_name, split_name
+
+AFTER_MAX: Final = 10
+INPUTS_BYTES_MAX: Final = 32 * 1024
+_DAY_S: Final = 86_400.0
+START_WITHIN_S_MAX: Final = 366 * _DAY_S
+FINISH_WITHIN_S_MAX: Final = 366 * _DAY_S
+SPREAD_S_MAX: Final = _DAY_S
+SECRETS_MAX: Final = 5
+
+ScheduleName = Annotated[str, Meta(min_length=1, max_length=100, pattern=r"^[A-Za-z0-9._~-]+$(?!\n)")]
+DurationText = Annotated[str, Meta(min_length=1, max_length=40, examples=["30m", "4h", "7d"])]
+OnFull = Literal["queue", "reject", "cancel_oldest"]
+
+
+class Turns(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """How many runs may be under way at once, and what becomes of one above that: as in policies of workflows."""
+
+    max: Annotated[int, Meta(ge=1, le=100_000)] = 1
+    on_full: OnFull | None = None
+    key: ShortText | None = None
+
+
+class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """`PUT /v1/schedules/{name}`. `when` has one of `cron`, `every` (with `from`), `at`, `event`, `hook` and the
+    name of a trigger, and a `zone`. Texts in `inputs` may have `{{ schedule.time }}`,
+    `{{ schedule.since }}`, `{{ schedule.event }}`."""
+
+    workflow: WorkflowName
+    when: Annotated[dict[str, Any], Meta(min_length=1, max_length=10)]
+    version: Annotated[int, Meta(ge=1)] | LabelName | None = None
+    inputs: InputsObject | UnsetType = UNSET
+    calendar: ScheduleName | None = None
+    on_closed: Literal["skip", "next_open", "previous_open"] = "skip"
+    after: Annotated[list[ScheduleName], Meta(max_length=AFTER_MAX)] = []
+    concurrency: Turns = Turns()
+    start_within: DurationText | None = None
+    finish_within: DurationText | None = None
+    tell: WorkflowName | None = None
+    pause_after: Annotated[int, Meta(ge=0, le=1000)] = 0
+    spread: DurationText | None = None
+    priority: Annotated[int, Meta(ge=0, le=9)] = 5
+    tags: Annotated[
+        dict[Annotated[str, Meta(max_length=100)], Annotated[str, Meta(max_length=500)]], Meta(max_length=32)
+    ] = {}
+    description: Annotated[str, Meta(max_length=1000)] = ""
+
+    def __post_init__(self) -> None:
+        """`workflow` becomes the id alone, by which rules know it."""
+        workflow, version = split_name(self.workflow, self.version)
+        force_setattr(self, "workflow", workflow)
+        force_setattr(self, "version", version)
+        force_setattr(self, "tell", self.tell and format_pinned_name(*split_name(self.tell)))
+
+
+class ScheduleInvalid(ValueError):
+    """What a schedule says cannot be. `path`: where."""
+
+    def __init__(self, path: str, message: str) -> None:
+        super().__init__(message)
+        self.path = path
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleDefinition:
+    """A schedule, ready to be followed. `rule` None: events, a hook or a trigger start it."""
+
+    body: ScheduleBody
+    rule: RecurrenceRule | None
+    zone: str
+    start_within_s: float | None
+    finish_within_s: float
+    spread_s: float
+    subscription: TriggerSubscription | None = None
+
+    @property
+    def on_full(self) -> OnFull:
+        """What is sent is not to be lost; what is due comes again."""
+        return self.body.concurrency.on_full or ("reject" if self.rule is not None else "queue")
+
+
+_KINDS: Final = ("cron", "every", "at", "event", "hook")
+_decode: Final = msgspec_json.Decoder(ScheduleBody).decode
+encode: Final = msgspec_json.Encoder().encode
+
+
+@lru_cache(4096)
+def definition_of(text: bytes) -> ScheduleDefinition:
+    """Of its JSON. Raises DefinitionInvalid, msgspec.ValidationError."""
+    return build_definition(_decode(text))
+
+
+def build_definition(body: ScheduleBody) -> ScheduleDefinition:
+    """Raises DefinitionInvalid for what the types of the body do not say."""
+    given = [name for name in _KINDS if name in body.when] + [name for name in body.when if "." in name]
+    if len(given) != 1:
+        found = f", not {' and '.join(given)}" if given else ", or a trigger such as kafka.messages"
+        raise ScheduleInvalid("when", f"needs one of {', '.join(_KINDS)}{found}")
+    rule = subscription = None
+    try:
+        if given[0] in ("cron", "every", "at"):
+            rule = parse_rule(body.when)
+        elif "." in given[0]:
+            subscription = parse_subscription(body.when, given[0])
+        zone = rule.zone if rule is not None else read_zone(body.when.get("zone", "UTC")).key
+    except WhenInvalid as error:
+        raise ScheduleInvalid(error.path, str(error)) from None
+    if rule is None:
+        if subscription is None:
+            _check_event_or_webhook(body.when, given[0])
+        for name in ("calendar", "start_within", "spread", "after"):
+            if getattr(body, name):
+                raise ScheduleInvalid(name, f"goes with due times, not with `when.{given[0]}`")
+    if len(set(body.after)) < len(body.after):
+        raise ScheduleInvalid("after", "names a schedule twice")
+    if body.concurrency.key is not None:
+        if body.after:  # a run that waits for others has its turn, which they might need
+            raise ScheduleInvalid(
+                "concurrency.key", "does not go with `after`; put it into the `policy` of the workflow"
+            )
+        try:
+            compile_expression(body.concurrency.key)
+        except ExpressionError as error:
+            raise ScheduleInvalid("concurrency.key", str(error)) from None
+    if body.on_closed != "skip" and body.calendar is None:
+        raise ScheduleInvalid("on_closed", "needs a `calendar`")
+    return ScheduleDefinition(
+        body,
+        rule,
+        zone,
+        _parse_seconds(body.start_within, "start_within", START_WITHIN_S_MAX),
+        _parse_seconds(body.finish_within, "finish_within", FINISH_WITHIN_S_MAX) or 0.0,
+        _parse_seconds(body.spread, "spread", SPREAD_S_MAX) or 0.0,
+        subscription,
+    )
+
+
+_FIELDS: Final[Mapping[str, frozenset[str]]] = {
+    "event": frozenset({"event", "source", "zone"}),
+    "hook": frozenset({"hook", "signed", "secret", "answer", "zone"}),
+}
+
+
+def _check_event_or_webhook(when: Mapping[str, Any], kind: str) -> None:
+    for name in when:
+        if name not in _FIELDS[kind]:
+            raise ScheduleInvalid(f"when.{name}", f"does not go with `{kind}`")
+    if kind == "hook":
+        _check_webhook(when)
+        return
+    for name in ("event", "source"):
+        text = when.get(name, "x")
+        if type(text) is not str or not 0 < len(text) <= 500:
+            raise ScheduleInvalid(f"when.{name}", "must be a text of 1 to 500 characters")
+
+
+def _check_webhook(when: Mapping[str, Any]) -> None:
+    if when["hook"] is not True:
+        raise ScheduleInvalid("when.hook", "is true, or is left out")
+    if type(when.get("answer", False)) is not bool:
+        raise ScheduleInvalid("when.answer", "is true or false")
+    if "signed" not in when:
+        if "secret" in when:
+            raise ScheduleInvalid("when.secret", "needs `signed`: by whom, such as github")
+        return
+    try:
+        check_scheme(when["signed"], ["whsec_c2VjcmV0"])
+    except ValueError as error:
+        raise ScheduleInvalid("when.signed", str(error)) from None
+    names = secret_names(when)
+    are_names = all(type(name) is str and name.isascii() and name.isidentifier() for name in names)
+    if not are_names or not 1 <= len(names) <= SECRETS_MAX:
+        raise ScheduleInvalid(
+            "when.secret", f"is the name of a secret, or a list of up to {SECRETS_MAX} while they change"
+        )
+
+
+def with_default_secret(when: Mapping[str, Any], name: str) -> dict[str, Any]:
+    """A signed hook says by which secret: `hook_orders` of the schedule `orders`, if nothing else is said."""
+    if "signed" not in when or "secret" in when:
+        return dict(when)
+    return {**when, "secret": re.sub("[^A-Za-z0-9_]", "_", f"hook_{name}")}
+
+
+def secret_names(when: Mapping[str, Any]) -> list[Any]:
+    """Of the secrets by which deliveries to a hook are signed."""
+    given = when.get("secret", [])
+    return given if isinstance(given, list) else [given]
+
+
+def _parse_seconds(text: str | None, path: str, seconds_max: float) -> float | None:
+    if text is None:
+        return None
+    try:
+        seconds = parse_duration_or_days(text) / 1e9
+    except DurationInvalid as error:
+        raise ScheduleInvalid(path, str(error)) from None
+    if not 0 < seconds <= seconds_max:
+        raise ScheduleInvalid(path, f"must be more than 0 and at most {seconds_max / _DAY_S:g} days")
+    return seconds
+
+
+def with_interval_start(text: bytes, now: float, known: bytes | None = None) -> bytes:
+    """`every` counts from the moment that it was said, unless it says from when: what is put again goes on as before.
+    `known`: what the schedule says so far."""
+    data = msgspec_json.decode(text)
+    when = data["when"]
+    if "every" not in when or "from" in when:
+        return text
+    before = msgspec_json.decode(known)["when"] if known is not None else {}
+    if before.get("every") == when["every"] and before.get("zone") == when.get("zone"):
+        when["from"] = before["from"]
+    else:
+        try:
+            when["from"] = watermark_at(now, when.get("zone", "UTC")).local
+        except ValueError:
+            return text  # whoever reads it says that there is no such zone
+    return msgspec_json.encode(data)

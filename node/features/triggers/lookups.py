@@ -1,0 +1,98 @@
+"""Schedules as the state has them, made ready to be followed."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final
+
+from msgspec import json as msgspec_json
+
+from node.coordinator.run.lifecycle.classification import classification_of
+from node.coordinator.state.state import State
+from node.features.triggers.definition import ScheduleDefinition, definition_of
+from node.features.triggers.planner import Timetable
+from node.features.triggers.recurrence.calendar import BusinessCalendar, parse_calendar
+from node.features.triggers.recurrence.clock_changes import TZDATA_VERSION
+from node.features.triggers.recurrence.rules import RecurrenceRule
+from node.features.triggers.recurrence.watermarks import watermark_at
+from node.features.triggers.rows import CALENDARS, Key, Schedule, decode_log_entry, log_owner_of
+from node.tenants import key_of
+from thaiyyal.api.workflows.names import VersionPin
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_LOG_PAGE_SIZE: Final = 500
+_LOOK_BACK_S: Final = (120.0, 7_200.0, 2 * 86_400.0, 40 * 86_400.0, 400 * 86_400.0, 3_660 * 86_400.0)
+
+
+def load_timetable(state: State, key: Key, schedule: Schedule) -> Timetable:
+    """Raises DefinitionInvalid where this version, or its time zones, knows less than the one that took it."""
+    definition = definition_of(schedule.definition)
+    row = CALENDARS.of(state).get((key[0], schedule.calendar)) if schedule.calendar else None
+    calendar = _calendar(row.definition) if row is not None else None
+    return Timetable(key[1], definition, calendar, rules_version_of(state, key, schedule))
+
+
+def rules_version_of(state: State, key: Key, schedule: Schedule) -> str:
+    """What its due times depend on beside itself; a later text has newer rules."""
+    row = CALENDARS.of(state).get((key[0], schedule.calendar)) if schedule.calendar else None
+    return f"{TZDATA_VERSION}/{row.changed_at:.3f}" if row is not None else TZDATA_VERSION
+
+
+@lru_cache(64)
+def _calendar(text: bytes) -> BusinessCalendar:
+    return parse_calendar(msgspec_json.decode(text))
+
+
+def is_workflow_classified(leader: Coordinator, tenant: str, workflow_id: str, version: VersionPin) -> bool:
+    """During a release, one of its two versions is enough."""
+    state = leader.state
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    return workflow is not None and any(
+        classification_of(state, tenant, workflow_id, state.definitions[each.plan].plan) is not None
+        for each in workflow.versions_for(version) or [workflow.current]
+    )
+
+
+def previous_scheduled_time(definition: ScheduleDefinition, time: float) -> float:
+    """The due time before this one; the time itself where there is none within ten years. What a
+    first run covers begins there."""
+    rule = definition.rule
+    if rule is None:
+        return time
+    for back_s in _LOOK_BACK_S:
+        if last := _last_between(rule, time - back_s, time):
+            return last
+    return time
+
+
+def _last_between(rule: RecurrenceRule, since: float, time: float) -> float:
+    """The last due time behind one moment and before another; 0: there is none. A month of minutes has 43,000: half of
+    what is left is passed over at a time."""
+
+    def after(moment: float) -> float:
+        found = rule.after(watermark_at(moment, rule.zone))
+        return found[1] if found is not None else time
+
+    last, end, found = 0.0, time, after(since)
+    while found < time:
+        last = found
+        middle = (last + end) // 2
+        found = after(middle)
+        if found >= time:  # then the last one is no later than that
+            end, found = middle, after(last)
+    return last
+
+
+async def completed_times(coordinator: Coordinator, key: Key, first: float, last: float) -> frozenset[float]:
+    """Due times between these that have a completed run."""
+    times: set[float] = set()
+    below = 1 << 62
+    while lines := await coordinator.stores.recorded(log_owner_of(key), below=below, limit=_LOG_PAGE_SIZE):
+        for each in lines:
+            line = decode_log_entry(each.row)
+            if line.status == "completed" and first <= line.time <= last:
+                times.add(line.time)
+        below = lines[-1].line
+    return frozenset(times)

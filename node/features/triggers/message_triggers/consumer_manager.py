@@ -1,0 +1,119 @@
+"""What this node does for triggers, as its leader says."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from typing import Any, Final
+
+import msgspec
+
+from node.coordinator.state.tables import encode
+from node.errors import Unavailable
+from node.features.triggers.message_triggers.assignment_task import (
+    STOP_S,
+    AssignmentTask,
+    ConsumerContext,
+    PartitionLister,
+)
+from node.features.triggers.message_triggers.reader import PartitionReader
+from node.features.triggers.message_triggers.wire import (
+    AssignmentKey,
+    AssignmentReport,
+    AssignmentRequest,
+    AssignmentResponse,
+)
+
+_LEASE_S: Final = 15.0
+"""Without a word of a leader it lets go: a broker gives nobody else what it has delivered here."""
+_decode_request: Final = msgspec.msgpack.Decoder(AssignmentRequest).decode
+
+
+class ConsumerManager:
+    """Owner of the duties of this node, each a task."""
+
+    def __init__(self, consumer_context: ConsumerContext) -> None:
+        self._consumer_context = consumer_context
+        self._group: asyncio.TaskGroup | None = None
+        self._applied_version = (0, 0)  # term and version
+        self._assignments: dict[AssignmentKey, tuple[AssignmentTask, asyncio.Task[None]]] = {}
+        self._stopping: dict[AssignmentKey, asyncio.Task[None]] = {}
+        self._reported: dict[AssignmentKey, AssignmentReport] = {}
+        self._lease: asyncio.TimerHandle | None = None
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with asyncio.TaskGroup() as self._group:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                self._group = None
+                self._renew_lease()
+
+    async def handle_assignments(self, caller: str, payload: bytes) -> bytes:
+        """Answers `Hold`, once what it is not to do any more has ended."""
+        request = _decode_request(payload)
+        if self._group is None:
+            raise Unavailable("the node starts or stops")
+        version = request.term, request.version
+        if version < self._applied_version or (
+            request.duties is None and (version != self._applied_version or not self._assignments)
+        ):
+            return encode(AssignmentResponse(0, []))
+        self._consumer_context.clock_offset = request.now - asyncio.get_running_loop().time()
+        if request.duties is not None:
+            self._applied_version, self._reported = version, {}
+            self._reconcile(dict(request.duties))
+        self._renew_lease()
+        if request.duties is not None and self._stopping:
+            await asyncio.wait(self._stopping.values(), timeout=STOP_S)
+        before, self._reported = (
+            self._reported,
+            {assignment: each.report() for assignment, (each, _) in self._assignments.items()},
+        )
+        return encode(
+            AssignmentResponse(
+                request.version, [each for each in self._reported.items() if before.get(each[0]) != each[1]]
+            )
+        )
+
+    def _renew_lease(self) -> None:
+        if self._lease is not None:
+            self._lease.cancel()
+        if self._assignments and self._group is not None:
+            self._lease = asyncio.get_running_loop().call_later(_LEASE_S, lambda: self._reconcile({}))
+
+    def _reconcile(self, stamps: dict[AssignmentKey, int]) -> None:
+        self._stopping = {assignment: task for assignment, task in self._stopping.items() if not task.done()}
+        for assignment, (each, task) in list(self._assignments.items()):
+            if stamps.get(assignment) != each.stamp:
+                each.stop()
+                self._stopping[assignment] = task
+                del self._assignments[assignment]
+        for assignment, stamp in stamps.items():
+            if assignment not in self._assignments and self._group is not None:
+                each = (PartitionLister if assignment[2] is None else PartitionReader)(
+                    self._consumer_context, assignment, stamp
+                )
+                work = _run_after(self._stopping.get(assignment), each)
+                task = self._group.create_task(work, name="triggers.duty", context=contextvars.Context())
+                self._assignments[assignment] = each, task
+
+    async def stop_all(self) -> None:
+        """See Part."""
+        self._group = None
+        self._reconcile({})
+        if self._stopping:
+            await asyncio.wait(self._stopping.values(), timeout=STOP_S)
+
+    def stats(self) -> dict[str, Any]:
+        """Of this node."""
+        counts = self._consumer_context.counts
+        totals = {f"{name}_total": counts[name] for name in ("messages", "refused", "repeated", "failures")}
+        return {"partitions": sum(assignment[2] is not None for assignment in self._assignments), **totals}
+
+
+async def _run_after(earlier: asyncio.Task[None] | None, assignment: AssignmentTask) -> None:
+    if earlier is not None:
+        await asyncio.wait([earlier])
+    await assignment.run()

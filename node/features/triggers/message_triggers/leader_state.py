@@ -1,0 +1,95 @@
+"""What only the leader knows of triggers, and no next one: who may read, who does, and what they report."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+from node.coordinator.leader.scheduling.lanes import PACKAGE_LABEL, SANDBOX_LABEL, Labels
+from node.coordinator.leader.scheduling.scheduler import labels_of
+from node.features.triggers.message_triggers.rows import MessageTrigger
+from node.features.triggers.message_triggers.wire import AssignmentFailure, AssignmentKey, AssignmentReport
+from node.features.triggers.rows import Key
+from node.sites import site_of
+
+if TYPE_CHECKING:
+    from node.cluster.membership.facts import UnaryRpc
+    from node.coordinator.coordinator import Coordinator
+
+
+@dataclass(slots=True)
+class AssignmentRegistry:
+    """Written by the office, read by questions."""
+
+    calls: UnaryRpc | None = None
+    holders: dict[AssignmentKey, str] = field(default_factory=dict)
+    reports: dict[AssignmentKey, AssignmentReport] = field(default_factory=dict)
+    failures: dict[Key, AssignmentFailure] = field(default_factory=dict)
+
+
+_registries: Final[WeakKeyDictionary[Coordinator, AssignmentRegistry]] = WeakKeyDictionary()
+
+
+def registry_of(leader: Coordinator) -> AssignmentRegistry:
+    """Empty while it does not lead."""
+    if leader not in _registries:
+        _registries[leader] = AssignmentRegistry()
+    return _registries[leader]
+
+
+class ConsumerRequirements(NamedTuple):
+    """Of a node that is to read a trigger."""
+
+    tenant: str
+    pin: str
+    queue: str
+    required: Labels
+    preferred: Labels
+
+
+def consumer_requirements(tenant: str, trigger: MessageTrigger) -> ConsumerRequirements:
+    """As of a task."""
+    return ConsumerRequirements(tenant, trigger.pin, trigger.queue, *labels_of(trigger.labels))
+
+
+def eligible_nodes(leader: Coordinator, requirements: ConsumerRequirements) -> tuple[str, ...]:
+    """Those that fit best now."""
+    if requirements.queue in leader.state.paused_queues:
+        return ()
+    required = (
+        *requirements.required,
+        (PACKAGE_LABEL, requirements.pin),
+        *([SANDBOX_LABEL] if _needs_sandbox(leader, requirements) else []),
+    )
+    scores = {
+        id: worker.preference_score(requirements.preferred)
+        for id, worker in leader.leader.scheduler.workers.items()
+        if worker.capacity and worker.accepts(requirements.queue, required)
+    }
+    best = max(scores.values(), default=0)
+    return tuple(sorted(id for id, score in scores.items() if score == best))
+
+
+def explain_no_node(leader: Coordinator, requirements: ConsumerRequirements) -> str:
+    """Where `nodes_for` has none."""
+    if requirements.queue in leader.state.paused_queues:
+        return f"its queue {requirements.queue!r} is paused"
+    texts = []
+    for id, worker in sorted(leader.leader.scheduler.workers.items()):
+        if site_of(worker.labels).is_witness or not worker.accepts(requirements.queue, requirements.required):
+            continue
+        if why := worker.why_lacks_package(requirements.pin):
+            texts.append(f"{id} lacks {requirements.pin}: {why}")
+        elif _needs_sandbox(leader, requirements) and not worker.has_sandbox:
+            texts.append(f"{id} has no walls, which `connect` rules need: {worker.why_no_sandbox}")
+        elif worker.is_drained:
+            texts.append(f"{id} stands in region {worker.region}, which is drained")
+        else:
+            texts.append(f"{id} is paused, drains or does not answer")
+    labels = "".join(f" and has the label {name}={value}" for name, value in requirements.required)
+    return "; ".join(texts[:3]) or f"no node takes the queue {requirements.queue!r}{labels}"
+
+
+def _needs_sandbox(leader: Coordinator, requirements: ConsumerRequirements) -> bool:
+    return leader.leader.dispatcher.sandbox_rules.has_sandbox(leader.state.rights, requirements.tenant)

@@ -1,0 +1,321 @@
+"""What holders ask the leader, and what people ask it about triggers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+
+from node.authorization.permissions import Permission
+from node.cluster.rpc.queries import Mutation, OnceKey, Query
+from node.coordinator.run.commands.executions import MESSAGE_REFUSED
+from node.coordinator.state.tables import encode
+from node.errors import Conflict, NotFound, OutcomeUnknown, RequestInvalid, Unavailable
+from node.features.triggers.definition import definition_of
+from node.features.triggers.lookups import is_workflow_classified
+from node.features.triggers.message_triggers import state as commands
+from node.features.triggers.message_triggers.flow_control import needs_flow_control
+from node.features.triggers.message_triggers.leader_state import (
+    consumer_requirements,
+    eligible_nodes,
+    explain_no_node,
+    registry_of,
+)
+from node.features.triggers.message_triggers.ledger import LedgerStep, PartitionLedger
+from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger, paused_of
+from node.features.triggers.message_triggers.validation import build_trigger, retains_positions
+from node.features.triggers.message_triggers.wire import (
+    PEEK_METHOD,
+    PEEK_TIMEOUT_S,
+    PeekedMessage,
+    PeekRequest,
+)
+from node.features.triggers.message_triggers.workflow_capacity import workflow_capacity
+from node.features.triggers.run_lifecycle import SCHEDULES, count_waiting_runs
+from node.features.triggers.views import ScheduleView, get_authorized_schedule, schedule_view
+from node.values.fields import BigValue, Plain, Value
+from thaiyyal.api.workflows.names import VersionPin
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_METHOD: Final = "engine.triggers"
+
+
+class ConsumerConfig(Struct, frozen=True, array_like=True):
+    """A schedule as its holders need it."""
+
+    trigger: MessageTrigger
+    definition: Plain
+    inputs: Value | None
+
+
+class GetConsumerConfig(Query[ConsumerConfig], frozen=True, tag=1):
+    """Raises Conflict when it has another stamp by now."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    name: str
+    stamp: int
+
+    async def execute(self, leader: Coordinator) -> ConsumerConfig:
+        trigger = TRIGGERS.of(leader.state).get((self.tenant, self.name))
+        if trigger is None or trigger.stamp != self.stamp:
+            raise Conflict("the schedule has changed meanwhile")
+        schedule = SCHEDULES.of(leader.state)[self.tenant, self.name]
+        return ConsumerConfig(trigger, schedule.definition, schedule.inputs or None)
+
+
+class ReadSessionProgress(Struct, frozen=True, array_like=True):
+    """The `steps` that count. There is `room` for so many starts, and `why` not for more; `is_short`: it is worth
+    asking again before the next ones."""
+
+    steps: int
+    room: int
+    why: str
+    is_short: bool = True
+    messages: int = 0  # The number of messages that the partition has started so far.
+
+
+class GetReadSessionProgress(Query[ReadSessionProgress | None], frozen=True, tag=2):
+    """Of a reading; None: there is another."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    name: str
+    partition: str
+    reading: int
+
+    async def execute(self, leader: Coordinator) -> ReadSessionProgress | None:
+        state, key = leader.state, (self.tenant, self.name)
+        row = PARTITIONS.of(state).get((*key, self.partition))
+        if row is None or row.ledger.reading != self.reading:
+            return None
+        steps, waiting_max = row.ledger.steps, state.limits.schedules.waiting_max
+        if row.stamp != TRIGGERS.of(state)[key].stamp or paused_of(state, key) is not None:
+            return ReadSessionProgress(
+                steps, 0, "the schedule is paused, or has changed", messages=row.messages
+            )
+        if (refusal := leader._start_refusal(self.tenant)) is not None:
+            return ReadSessionProgress(steps, 0, refusal.message, messages=row.messages)
+        definition = definition_of(SCHEDULES.of(state)[key].definition)
+        concurrency = definition.body.concurrency
+        waiting = count_waiting_runs(state, key, concurrency.max if concurrency.key is None else None)
+        why = f"{waiting_max} runs wait for their turn (concurrency.max: {concurrency.max})"
+        capacity = max(waiting_max - waiting, 0)
+        if needs_flow_control(definition.subscription):
+            free = workflow_capacity(state, self.tenant, definition, is_connecting=not steps)
+            if free is not None and free < capacity:
+                capacity, why = (
+                    free,
+                    "the workflow rejects further starts (limit concurrency.max of the workflow)",
+                )
+        return ReadSessionProgress(steps, capacity, why, waiting > 0, row.messages)
+
+
+class OpenReadSession(Mutation[tuple[PartitionLedger, str]], frozen=True, tag=350):
+    """Raises Conflict for a node that is not to hold it."""
+
+    asked_by = "any node"
+    is_remembered = False
+    tenant: str
+    name: str
+    partition: str
+    stamp: int
+    node: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> tuple[PartitionLedger, str]:
+        key = self.tenant, self.name, self.partition
+        if registry_of(leader).holders.get(key) != self.node:
+            raise Conflict(f"{self.node} does not hold it")
+        opened: tuple[PartitionLedger, str] = await leader.propose(
+            commands.OpenReadSessionCommand(*key, self.stamp, self.node)
+        )
+        return opened
+
+
+class AdvanceLedger(Mutation[None], frozen=True, tag=351):
+    """Raises Conflict."""
+
+    asked_by = "any node"
+    is_remembered = False
+    tenant: str
+    name: str
+    step: LedgerStep
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(
+            commands.AdvanceLedgerCommand(self.tenant, self.name, self.step), size=len(encode(self.step))
+        )
+
+
+class ReleaseMessages(Mutation[None], frozen=True, tag=352):
+    """See the command. Raises Conflict."""
+
+    asked_by = "any node"
+    is_remembered = False
+    tenant: str
+    name: str
+    partition: str
+    reading: int
+    released: int
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        await leader.propose(commands.ReleaseMessagesCommand(*msgspec.structs.astuple(self)))
+
+
+class UpdatePartitions(Mutation[None], frozen=True, tag=353):
+    """Raises Conflict, TooLarge, Overloaded."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    stamp: int
+    partitions: list[str]
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        command = commands.UpdatePartitionsCommand(*msgspec.structs.astuple(self))
+        await leader.propose(command, size=sum(map(len, self.partitions)))
+
+
+class SeekTrigger(Mutation[ScheduleView], frozen=True, tag=354):
+    """Raises NotFound, Conflict."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    partition: str | None
+    at: str
+    position: str | None
+    once: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> ScheduleView:
+        schedule = get_authorized_schedule(leader, (self.tenant, self.name))
+        leader.authorizer.check_workflow(schedule.workflow, also=Permission.START)
+        if self.at not in ("earliest", "latest"):
+            await self._check_position(leader, schedule.definition)
+        await leader.propose(commands.SeekTriggerCommand(*msgspec.structs.astuple(self)))
+        return schedule_view(leader, (self.tenant, self.name), 0)
+
+    async def _check_position(self, leader: Coordinator, definition: bytes) -> None:
+        """Only the package knows a misspelt place, and the positions that it replaces cannot be had again. What else
+        is wrong the command says."""
+        key, rows = (self.tenant, self.name), PARTITIONS.of(leader.state)
+        trigger = TRIGGERS.of(leader.state).get(key)
+        if trigger is None or not trigger.has_positions or trigger.moved_by == self.once:
+            return
+        names = [
+            each
+            for each in rows.keys_for(key)
+            if self.partition in (None, each) and not rows[(*key, each)].is_gone
+        ]
+        if not names or (self.position is not None and len(names) > 1):
+            return
+        positions = {names[0]: (self.position, self.at or trigger.begin)}
+        peek = PeekRequest(self.tenant, definition, trigger.pin, trigger.known_as, positions, "", 0)
+        try:
+            await _peek_on_node(leader, self.name, trigger, peek)
+        except Conflict as error:
+            raise Conflict(f"it stays where it is, since {error.message}") from None
+
+
+class PeekResult(Struct, frozen=True, array_like=True):
+    """As a node has read them. `is_marked`: their workflow is, so they are not for whoever asks."""
+
+    node: str
+    now: float
+    is_marked: bool
+    messages: list[PeekedMessage]
+
+
+class PeekMessages(Query[PeekResult], frozen=True, tag=3):
+    """Those that a schedule of this name would get next with this definition, or from `at` on. Raises NotFound,
+    RequestInvalid, Conflict."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    name: str
+    definition: Plain
+    at: str
+    count: int
+
+    async def execute(self, leader: Coordinator) -> PeekResult:
+        state, key, definition = leader.state, (self.tenant, self.name), definition_of(self.definition)
+        subscription, body = definition.subscription, definition.body
+        if subscription is None:
+            raise Conflict(f"no trigger starts {self.name!r}; `schedules next` shows due times")
+        leader.authorizer.check_workflow(body.workflow)
+        leader.authorizer.check_workflow(body.workflow, also=Permission.START)
+        leader._version(self.tenant, body.workflow, body.version)
+        trigger, existing = build_trigger(leader, self.tenant, subscription), TRIGGERS.of(state).get(key)
+        if existing is not None and get_authorized_schedule(leader, key).definition == self.definition:
+            trigger = existing
+        positions, begin = {}, self.at or subscription.begin
+        if existing is not None and not self.at and retains_positions(state, key, trigger, subscription):
+            for name in PARTITIONS.of(state).keys_for(key):
+                row = PARTITIONS.of(state)[(*key, name)]
+                positions[name], begin = (row.ledger.position, row.begin), "earliest"
+        known_as = (existing or trigger).known_as
+        peek = PeekRequest(self.tenant, self.definition, trigger.pin, known_as, positions, begin, self.count)
+        node, messages = await _peek_on_node(leader, self.name, trigger, peek)
+        is_classified = is_workflow_classified(leader, self.tenant, body.workflow, body.version)
+        return PeekResult(node, leader.consensus_wall_time(), is_classified, messages)
+
+
+class ValidateTriggerInputs(Query[str], frozen=True, tag=4):
+    """Why a workflow would refuse these, which are not kept; "": it takes them. Raises NotFound."""
+
+    method = _METHOD
+    asked_by = "any node"
+    tenant: str
+    workflow: str
+    version: VersionPin
+    inputs: Plain | None
+
+    async def execute(self, leader: Coordinator) -> str:
+        try:
+            await leader.check_inputs(self.tenant, self.workflow, self.version, self.inputs)
+        except RequestInvalid as refusal:
+            return refusal.message
+        return ""
+
+
+class GetRejectedMessage(Query[BigValue], frozen=True, tag=5):
+    """The inputs of the execution that a refused message has become. Raises NotFound, Conflict."""
+
+    method = _METHOD
+    asked_by = "any node"
+    is_whole = True
+    tenant: str
+    name: str
+    id: str
+
+    async def execute(self, leader: Coordinator) -> BigValue:
+        x, _ = await leader.live_or_ended(self.id)
+        is_own_run = x.tenant == self.tenant and x.starter is not None and x.starter.name == self.name
+        if not is_own_run or x.error is None or x.error.code != MESSAGE_REFUSED or x.context is None:
+            raise NotFound(f"execution {self.id} is no message that {self.name!r} has refused")
+        if x.key_rows:
+            raise Conflict(f"its message is marked: fork execution {self.id} with the right inputs")
+        return x.context
+
+
+async def _peek_on_node(
+    leader: Coordinator, name: str, trigger: MessageTrigger, peek: PeekRequest
+) -> tuple[str, list[PeekedMessage]]:
+    """With the node that has read them, a holder if there is one. Raises Conflict, Overloaded."""
+    requirements, registry = consumer_requirements(peek.tenant, trigger), registry_of(leader)
+    nodes = eligible_nodes(leader, requirements)
+    if not nodes or registry.calls is None:
+        raise Conflict(f"no node can read it: {explain_no_node(leader, requirements)}")
+    holders = [registry.holders.get((peek.tenant, name, each), "") for each in peek.places]
+    node = next((each for each in holders if each in nodes), nodes[0])
+    try:
+        response = await registry.calls.call(node, PEEK_METHOD, encode(peek), timeout_s=PEEK_TIMEOUT_S + 2.0)
+    except (OutcomeUnknown, Unavailable) as error:  # or the asker would look for another leader
+        raise Conflict(f"{node} has not read it: {error.message}") from None
+    return node, msgspec.msgpack.decode(response, type=list[PeekedMessage])

@@ -1,0 +1,280 @@
+"""One partition on the node that holds it: take what has come, start it, and only then acknowledge it."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import Final
+
+from node.cluster.payloads.queries import GetInputClassification
+from node.errors import Conflict, ThaiyyalError
+from node.features.triggers.definition import definition_of
+from node.features.triggers.message_triggers.assignment_task import (
+    AssignmentTask,
+    ConsumerContext,
+    ReadSessionSuperseded,
+    source_of,
+)
+from node.features.triggers.message_triggers.committer import LedgerCommitter, is_capacity_error
+from node.features.triggers.message_triggers.flow_control import (
+    BACKLOG_RISKS,
+    FlowControl,
+    needs_flow_control,
+)
+from node.features.triggers.message_triggers.ledger import LedgerPlanner, PlannedLedgerStep
+from node.features.triggers.message_triggers.queries import (
+    GetConsumerConfig,
+    GetReadSessionProgress,
+    OpenReadSession,
+    ReleaseMessages,
+)
+from node.features.triggers.message_triggers.rows import PartitionKey
+from node.features.triggers.message_triggers.start_requests import MessageStartBuilder
+from node.features.triggers.message_triggers.subscription import TriggerSubscription
+from node.features.triggers.message_triggers.wire import AssignmentKey
+from node.worker.hosts.interfaces import HostFailed, TriggerEventStream, TriggerItem, TriggerReadOptions
+from thaiyyal.contract.triggers import TriggerContext, position_bytes_max
+
+SWEEP_S: Final = 300.0
+"""Of reading, between two sweeps of the ledger: a broker takes up to three minutes to miss a holder that stands
+still."""
+_IDLE_S: Final = 35.0  # longer than it takes a connection to fail
+_QUIET_S: Final = 3.0
+"""A reading that has neither said anything nor failed for so long is taken to be well, unless the one before failed."""
+_RELEASE_S: Final = 0.01
+"""Acknowledgements wait so long for a step that can tell of them."""
+_BACKOFF_S, _BACKOFF_S_MAX = 0.02, 1.0
+_RELEASE_RETRY_S: Final = 0.2
+
+
+class PartitionReader(AssignmentTask):
+    """Reads one partition. Each new reading replaces `_planner`, `_sending` and `_released`."""
+
+    _key: PartitionKey
+    _planner: LedgerPlanner
+    _committer: LedgerCommitter
+    _released = 0  # as the log has it
+    _unswept_s = 0.0
+    _leftover_keys = b""  # of the ledger, when the last reading ended
+    _has_read = False
+    _backlog_risk = ""
+
+    def __init__(self, consumer_context: ConsumerContext, assignment: AssignmentKey, stamp: int) -> None:
+        super().__init__(consumer_context, assignment, stamp)
+        self._flow = FlowControl()
+
+    async def _work(self) -> None:
+        consumer_context, (tenant, name, partition) = self._consumer_context, self._assignment
+        assert partition is not None
+        self._key = tenant, name, partition
+        config = await consumer_context.call_leader(GetConsumerConfig(tenant, name, self.stamp))
+        definition, trigger = definition_of(config.definition), config.trigger
+        subscription, body = definition.subscription, definition.body
+        assert subscription is not None, "its stamp is that of a trigger"
+        ledger, begin = await consumer_context.call_leader(
+            OpenReadSession(*self._key, self.stamp, consumer_context.node_id)
+        )
+        self._planner = LedgerPlanner(
+            partition,
+            ledger,
+            has_positions=trigger.has_positions,
+            batch=subscription.batch or 1,
+            salt=trigger.known_as,
+            equals=subscription.equal_messages,
+        )
+        builder = MessageStartBuilder((tenant, name), definition, config.inputs)
+        self._committer = LedgerCommitter(
+            consumer_context,
+            self._key,
+            builder,
+            GetInputClassification(tenant, None, body.workflow, body.version),
+        )
+        self._released = 0
+        if ledger.left != self._leftover_keys or self._failures:
+            self._unswept_s = 0.0
+        self._backlog_risk = BACKLOG_RISKS.get(subscription.type, "")
+        if needs_flow_control(subscription):
+            if not (capacity := await self._wait_for_capacity(tests_start=True)):
+                return
+            subscription = replace(subscription, prefetch=self._flow.begin(subscription, capacity))
+        if not trigger.has_positions and not self._has_read:
+            progress = await consumer_context.call_leader(GetReadSessionProgress(*self._key, ledger.reading))
+            self._has_read = progress is not None and progress.messages > 0
+        context = TriggerContext(
+            name=trigger.known_as,
+            begin=begin,
+            prefetch=subscription.prefetch,
+            has_read=self._has_read or ledger.position is not None,
+        )
+        source = source_of(tenant, definition, trigger.pin)
+        try:
+            async with consumer_context.sources.read(
+                source, TriggerReadOptions(partition, ledger.position, context)
+            ) as reading:
+                await self._read(reading, subscription)
+                await self._release()
+        except Exception:
+            await self._release()
+            raise
+        self._leftover_keys = bytes(ledger.left)
+
+    async def _read(self, reading: TriggerEventStream, subscription: TriggerSubscription) -> None:
+        """Read until the reader stops, the trigger's function ends, or flow control needs a new connection."""
+        ledger = self._planner.ledger
+        reads: list[TriggerItem] = []
+        batch_deadline = 0.0  # of the batch that is not full
+        while not self._is_stopping:
+            started_at, wait_s = self._loop.time(), _QUIET_S if self._state == "starting" else _IDLE_S
+            if reads:
+                wait_s = min(wait_s, max(batch_deadline - started_at, 0.0))
+            if ledger.released > self._released:
+                wait_s = min(wait_s, _RELEASE_S)
+            try:
+                taken = await self._wait_for(wait_s, reading.take)
+            except HostFailed:
+                await self._process(reading, reads)
+                raise
+            self._set_healthy()
+            if taken == [] or (taken is None and wait_s == _IDLE_S):
+                self._failures = 0
+            now, waited = self._loop.time(), len(reads)
+            reads += taken or ()
+            self._has_read = self._has_read or bool(taken)
+            is_due = taken == [] or (waited and now >= batch_deadline)
+            count = len(reads) if is_due else _count_ready(reads, subscription)
+            if count or not waited:
+                batch_deadline = now + subscription.batch_within_s
+            self._flow.record(reads)
+            last = reads[count - 1] if count else None
+            await self._process(reading, reads[:count])
+            del reads[:count]
+            if not count or taken is None:
+                await self._release()
+            # Time in which it was held back, or stood still, has brought no redelivery any nearer.
+            # On demand, a message that has started can come again behind all other redeliveries.
+            if not (self._flow.is_on_demand and last and last.redelivered):
+                self._unswept_s += min(self._loop.time() - started_at, min(now - started_at, wait_s) + 1.0)
+            if (
+                self._unswept_s >= SWEEP_S + subscription.batch_within_s
+            ):  # one is looked up when its batch ends
+                await self._sweep(reading)
+            if taken == []:
+                return
+            if last and not reads and self._flow.may_reconnect(last):
+                capacity = await self._committer.capacity(ledger.reading, tests_start=False)
+                if self._flow.is_plenty(capacity):
+                    return
+
+    async def _wait_for_capacity(self, *, tests_start: bool = False) -> int:
+        """Return the number of executions that can start, or 0 if the reader stops first. Raises Superseded."""
+        pause_s, was_held_back = 0.0, False
+        while not self._is_stopping:
+            if capacity := await self._committer.capacity(
+                self._planner.ledger.reading, tests_start=tests_start
+            ):
+                # The leader reports other limits than `waiting_max` only while they are reached.
+                return 1 if was_held_back else capacity
+            self._report_obstacle()
+            was_held_back = self._state == "held_back"
+            pause_s = await self._back_off(pause_s)
+        return 0
+
+    async def _sweep(self, reading: TriggerEventStream) -> None:
+        self._unswept_s = 0.0
+        if self._planner.ledger.left or self._planner.ledger.acked:
+            await self._commit(reading, [self._planner.sweep()])
+
+    async def _process(self, reading: TriggerEventStream, reads: list[TriggerItem]) -> None:
+        lag = None
+        for read in reads:
+            lag = lag if read.behind is None else read.behind
+            if read.problem and not read.is_message:
+                self._warn(read.problem)
+            if read.position is not None and len(read.position.encode()) > position_bytes_max:
+                raise HostFailed(f"a position has more than {position_bytes_max} bytes", code="too_large")
+        steps = self._planner.plan(reads)
+        if lag is not None:
+            self._lag = lag + sum([each.step.messages for each in steps])
+        rest = len(reads) - sum([each.reads for each in steps])
+        if await self._commit(reading, steps) and rest and not self._is_stopping:
+            await reading.acknowledge(rest)
+
+    async def _commit(self, reading: TriggerEventStream, steps: list[PlannedLedgerStep]) -> bool:
+        """Commit all steps, or return False if the reader stops first. Raises Superseded, HostFailed."""
+        pause_s = 0.0
+        while steps and not self._is_stopping:
+            count = await self._committer.send(steps)
+            if count:
+                await self._acknowledge(reading, steps[:count])
+                steps, pause_s = steps[count:], 0.0
+            self._report_obstacle()
+            if steps and (self._committer.obstacle is not None or not count):
+                pause_s = await self._back_off(pause_s)
+        return not steps
+
+    def _report_obstacle(self) -> None:
+        obstacle = self._committer.obstacle
+        if obstacle is None or isinstance(obstacle, Conflict):
+            self._set_healthy()
+        elif is_capacity_error(obstacle):
+            self._state = "held_back"
+            self._why = ". ".join(filter(None, (obstacle.message, self._backlog_risk)))
+        else:
+            self._record_failure(obstacle)
+
+    async def _back_off(self, last_pause_s: float) -> float:
+        """Wait longer than the last time, and return the length of this pause."""
+        await self._release()
+        pause_s = min(max(2 * last_pause_s, _BACKOFF_S), _BACKOFF_S_MAX)
+        await self._pause(pause_s)
+        return pause_s
+
+    async def _acknowledge(self, reading: TriggerEventStream, steps: list[PlannedLedgerStep]) -> None:
+        if messages := sum([each.step.messages for each in steps]):
+            self._update_rate(messages)
+            self._failures = 0
+            self._lag = self._lag and max(self._lag - messages, 0)
+        self._released = max(self._released, steps[-1].step.released)
+        if not (reads := sum([each.reads for each in steps])):
+            return
+        last = steps[-1]
+        is_redelivery = last.step.repeated or any(each.redelivered for each in last.messages)
+        if self._flow.is_on_demand and is_redelivery and not await self._wait_for_capacity():
+            return  # The ledger recognizes these messages when they are delivered again.
+        if self._planner.releases_first:
+            self._planner.acknowledged(steps)
+            while not await self._release():  # noqa: ASYNC110 - without a leader it is stopped
+                await asyncio.sleep(_RELEASE_RETRY_S)
+            await reading.acknowledge(reads)
+        else:
+            await reading.acknowledge(reads)
+            self._planner.acknowledged(steps)
+
+    async def _release(self) -> bool:
+        """Whether the log has it. Until then the next holder may take an equal message for a repetition. Raises
+        Superseded."""
+        ledger = self._planner.ledger
+        if ledger.released > self._released:
+            try:
+                await self._consumer_context.call_leader(
+                    ReleaseMessages(*self._key, ledger.reading, ledger.released)
+                )
+            except Conflict:
+                raise ReadSessionSuperseded from None
+            except ThaiyyalError:
+                return False
+            self._released = ledger.released
+        return True
+
+
+def _count_ready(reads: list[TriggerItem], subscription: TriggerSubscription) -> int:
+    """How many of the first ones need not wait for more."""
+    if subscription.batch <= 1:
+        return len(reads)
+    indexes = [at for at, read in enumerate(reads) if read.is_message]
+    remainder = len(indexes) % subscription.batch
+    if not remainder or (
+        not indexes[0] and len(indexes) < subscription.batch and len(reads) >= subscription.prefetch
+    ):
+        return len(reads)
+    return indexes[-remainder]

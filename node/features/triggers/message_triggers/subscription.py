@@ -1,0 +1,129 @@
+"""What the `when` of a schedule says of a trigger, beside the fields that only its package knows. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from msgspec import json as msgspec_json
+
+from node.features.triggers.recurrence.errors import WhenInvalid
+from node.language.durations import DurationInvalid, parse_duration_or_days
+
+PREFETCH_MAX: Final = 1000
+"""Messages of a partition that are read and not acknowledged, and so of a `batch`."""
+FIELDS_BYTES_MAX: Final = 16 * 1024
+"""Of a trigger's fields, as JSON: they are in memory on every voter."""
+BATCH_WITHIN_S_MAX: Final = 600.0
+"""Brokers take back what is not acknowledged for much longer."""
+_LABELS_MAX, _TEXT_CHARS_MAX = 32, 200
+_COMMON_OPTIONS: Final = (
+    "begin",
+    "batch",
+    "batch_within",
+    "prefetch",
+    "equal_messages",
+    "queue",
+    "node_labels",
+    "version",
+    "zone",
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TriggerSubscription:
+    """`batch` 0: each message by itself, in no array. `version` "": the newest."""
+
+    type: str
+    fields: Mapping[str, Any]
+    begin: str
+    batch: int
+    batch_within_s: float
+    prefetch: int
+    equal_messages: bool | None  # None: that is to be seen
+    queue: str
+    labels: dict[str, str]
+    version: str
+
+    @property
+    def connection(self) -> str:
+        """Its name; "" without one."""
+        return str(self.fields.get("connection") or "")
+
+    def differences(self, other: TriggerSubscription) -> list[str]:
+        """Fields by which the two may read different things. Numbers and switches say how, not what."""
+        pairs = {
+            name: (self.fields.get(name), other.fields.get(name)) for name in {*self.fields, *other.fields}
+        }
+        return sorted(
+            name
+            for name, pair in pairs.items()
+            if pair[0] != pair[1] and any(isinstance(each, str | list | dict) for each in pair)
+        )
+
+
+def parse_subscription(when: Mapping[str, Any], name: str) -> TriggerSubscription:
+    """`name`: that of the trigger, among its keys. Raises WhenInvalid."""
+    for other in when:
+        if other != name and other not in _COMMON_OPTIONS:
+            text = f"beside a trigger there are {', '.join(_COMMON_OPTIONS)}; its own fields go into `{name}`"
+            raise WhenInvalid(f"when.{other}", text)
+    fields = when[name]
+    if not isinstance(fields, dict):
+        raise WhenInvalid(f"when.{name}", "must be an object with the trigger's fields")
+    if len(msgspec_json.encode(fields)) > FIELDS_BYTES_MAX:
+        raise WhenInvalid(f"when.{name}", f"has more than {FIELDS_BYTES_MAX} bytes")
+    labels = when.get("node_labels", {})
+    if (
+        not isinstance(labels, dict)
+        or len(labels) > _LABELS_MAX
+        or not all(map(_is_text, [*labels, *labels.values()]))
+    ):
+        raise WhenInvalid("when.node_labels", f'must be up to {_LABELS_MAX} texts by name: {{"zone": "a"}}')
+    batch = _count(when, "batch", 0)
+    prefetch = _count(when, "prefetch", min(max(2 * batch, 256), PREFETCH_MAX))
+    if prefetch < batch:
+        raise WhenInvalid("when.prefetch", f"must be at least `batch`, {batch}")
+    if type(when.get("equal_messages", False)) is not bool:
+        raise WhenInvalid("when.equal_messages", "must be true or false, or left out")
+    return TriggerSubscription(
+        type=name,
+        fields=fields,
+        begin=_text(when, "begin", "latest"),
+        batch=batch,
+        batch_within_s=_batch_within_s(when),
+        prefetch=prefetch,
+        equal_messages=when.get("equal_messages"),
+        queue=_text(when, "queue", "default"),
+        labels=labels,
+        version=_text(when, "version", ""),
+    )
+
+
+def _is_text(value: object) -> bool:
+    return type(value) is str and 0 < len(value) <= _TEXT_CHARS_MAX
+
+
+def _text(when: Mapping[str, Any], name: str, default: str) -> str:
+    if name in when and not _is_text(when[name]):
+        raise WhenInvalid(f"when.{name}", f"must be a text of 1 to {_TEXT_CHARS_MAX} characters")
+    return str(when.get(name, default))
+
+
+def _count(when: Mapping[str, Any], name: str, default: int) -> int:
+    if name in when and (type(when[name]) is not int or not 0 < when[name] <= PREFETCH_MAX):
+        raise WhenInvalid(f"when.{name}", f"must be a whole number from 1 to {PREFETCH_MAX}")
+    return int(when.get(name, default))
+
+
+def _batch_within_s(when: Mapping[str, Any]) -> float:
+    if "batch_within" in when and "batch" not in when:
+        raise WhenInvalid("when.batch_within", "needs `batch`: how many messages at most")
+    try:
+        seconds = parse_duration_or_days(_text(when, "batch_within", "1s")) / 1e9
+    except DurationInvalid as error:
+        raise WhenInvalid("when.batch_within", str(error)) from None
+    if not 0 <= seconds <= BATCH_WITHIN_S_MAX:
+        raise WhenInvalid("when.batch_within", f"must be from 0 to {BATCH_WITHIN_S_MAX / 60:g} minutes")
+    return seconds

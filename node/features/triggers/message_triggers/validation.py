@@ -1,0 +1,112 @@
+"""At the leader: what a schedule says of a trigger, against the packages and connections that there are."""
+
+from __future__ import annotations
+
+from difflib import get_close_matches
+from secrets import token_hex
+from typing import TYPE_CHECKING, Literal
+
+from node.coordinator.state.resources.connections import connection_in
+from node.coordinator.state.resources.packages import PACKAGES_LEVEL, PackageCatalog
+from node.coordinator.state.state import State
+from node.errors import Conflict, Problem, RequestInvalid
+from node.features.triggers.definition import definition_of
+from node.features.triggers.message_triggers.rows import PARTITIONS, TRIGGERS, MessageTrigger
+from node.features.triggers.message_triggers.subscription import TriggerSubscription
+from node.features.triggers.rows import Key
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.language.packages.descriptions import PackageDescription
+from node.language.packages.schema_validation import validate_against_schema
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+PositionPolicy = Literal["", "keep", "forget"]
+
+
+def build_trigger(leader: Coordinator, tenant: str, subscription: TriggerSubscription) -> MessageTrigger:
+    """As a new one. Raises RequestInvalid, Conflict."""
+    leader.check_level(PACKAGES_LEVEL)
+    package = _find_package(leader.state.packages.catalog, subscription)
+    described, path = package.triggers[subscription.type], f"when.{subscription.type}"
+    if problems := validate_against_schema(described.schema, subscription.fields, path):
+        raise _invalid(*[Problem(each.path, each.message) for each in problems])
+    if described.connection and (name := subscription.connection):
+        row = connection_in(leader.state.vault.of_tenant(tenant), name)
+        if row is None:
+            advice = f"thaiyyal-node connections set {name} --type {described.connection}"
+            text = f"there is no connection {name!r}: {advice}"
+            raise _invalid(Problem(f"{path}.connection", text))
+        if row.type != described.connection:
+            text = f"{name!r} is of type {row.type}, and this takes one of type {described.connection}"
+            raise _invalid(Problem(f"{path}.connection", text))
+    return MessageTrigger(
+        type=subscription.type,
+        pin=package.pin,
+        has_positions=described.has_positions,
+        has_partitions=described.has_partitions,
+        queue=subscription.queue,
+        labels=subscription.labels,
+        begin=subscription.begin,
+        known_as=f"thaiyyal{token_hex(8)}"[:23],  # what every MQTT broker takes as a client id
+    )
+
+
+def _find_package(catalog: PackageCatalog, subscription: TriggerSubscription) -> PackageDescription:
+    name, known = subscription.type, catalog.newest("triggers")
+    if name not in known:
+        matches = get_close_matches(name, list(known), n=1, cutoff=0.75)
+        advice = (
+            f"did you mean {matches[0]!r}?" if matches else "add its package: thaiyyal-node packages add NAME"
+        )
+        raise _invalid(Problem(f"when.{name}", f"there is no such trigger; {advice}"))
+    versions = {each.version: each for each in catalog.versions(known[name].name) if name in each.triggers}
+    if subscription.version and subscription.version not in versions:
+        text = f"{known[name].name} has {name} in {', '.join(versions)}, not in {subscription.version}"
+        raise _invalid(Problem("when.version", text))
+    return versions.get(subscription.version, known[name])
+
+
+def _invalid(*problems: Problem) -> RequestInvalid:
+    text = "; ".join(f"{each.path}: {each.message}" for each in problems[:5])
+    return RequestInvalid(text, code="invalid_value", status=400, problems=problems)
+
+
+def should_reset_positions(
+    state: State, key: Key, trigger: MessageTrigger, subscription: TriggerSubscription, policy: PositionPolicy
+) -> bool:
+    """Does the schedule begin anew when it is changed to this? Raises Conflict where only a person can tell: an offset
+    in one topic means nothing in another, and to forget it passes messages over."""
+    known = TRIGGERS.of(state).get(key)
+    if known is None:
+        return False
+    before = definition_of(SCHEDULES.of(state)[key].definition).subscription
+    assert before is not None, "it has a trigger"
+    if _kind(known) != _kind(trigger):
+        return True
+    changed = subscription.differences(before)
+    if not trigger.has_positions:
+        return False
+    if not changed:  # a number may name what is read, too
+        return policy == "forget" and subscription.fields != before.fields
+    rows = PARTITIONS.of(state)
+    if policy or all(rows[(*key, name)].ledger.position is None for name in rows.keys_for(key)):
+        return policy != "keep"
+    raise Conflict(
+        f"{', '.join(changed)} of {trigger.type} would change. If it reads the same messages as before, say "
+        f"positions=keep; else positions=forget, and it begins at {subscription.begin!r}"
+    )
+
+
+def retains_positions(
+    state: State, key: Key, trigger: MessageTrigger, subscription: TriggerSubscription
+) -> bool:
+    """Would the schedule keep its positions, without a person's word?"""
+    try:
+        return not should_reset_positions(state, key, trigger, subscription, "")
+    except Conflict:
+        return False
+
+
+def _kind(trigger: MessageTrigger) -> tuple[str, bool, bool]:
+    return trigger.type, trigger.has_positions, trigger.has_partitions

@@ -1,0 +1,125 @@
+"""A trigger as people are shown it. The leader makes this."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, get_args
+
+from msgspec import Struct
+
+from node.features.triggers.message_triggers.leader_state import (
+    consumer_requirements,
+    eligible_nodes,
+    explain_no_node,
+    registry_of,
+)
+from node.features.triggers.message_triggers.rows import (
+    PARTITIONS,
+    RECENT_REJECTIONS_MAX,
+    TRIGGERS,
+    RejectedMessage,
+    paused_of,
+)
+from node.features.triggers.message_triggers.wire import (
+    WARNINGS_MAX,
+    AssignmentFailure,
+    AssignmentReport,
+    TriggerStatus,
+)
+from node.features.triggers.rows import Key
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_WORST_FIRST: Final = get_args(TriggerStatus)
+
+
+class PartitionView(Struct, frozen=True, array_like=True):
+    """One that its server has."""
+
+    name: str
+    node: str | None
+    state: TriggerStatus
+    why: str
+    position: str | None
+    behind: int | None
+    rate_per_s: float
+    messages: int
+
+
+class TriggerView(Struct, frozen=True, array_like=True, kw_only=True):
+    """Its fields are those of the API."""
+
+    type: str
+    package: str
+    has_positions: bool
+    state: TriggerStatus
+    why: str
+    rate_per_s: float
+    behind: int | None
+    messages: int
+    refused: int
+    repeated: int
+    last_error: AssignmentFailure | None
+    last_refused: list[RejectedMessage]
+    partitions: list[PartitionView]
+    warnings: tuple[str, ...] = ()
+
+
+def trigger_view(leader: Coordinator, key: Key, *, is_detailed: bool) -> TriggerView | None:
+    """None: the schedule has none. Only a whole one has lists."""
+    state, registry = leader.state, registry_of(leader)
+    trigger = TRIGGERS.of(state).get(key)
+    if trigger is None:
+        return None
+    shared_report, requirements = None, consumer_requirements(key[0], trigger)
+    if paused_of(state, key) is not None:
+        shared_report = AssignmentReport("paused")
+    elif not eligible_nodes(leader, requirements):
+        shared_report = AssignmentReport("no_node", explain_no_node(leader, requirements))
+    rows = {name: PARTITIONS.of(state)[(*key, name)] for name in PARTITIONS.of(state).keys_for(key)}
+    names = sorted(
+        (name for name, row in rows.items() if not row.is_gone), key=lambda name: (len(name), name)
+    )
+    assignments = [None, *names] if trigger.has_partitions else names
+    reports = {
+        name: shared_report or registry.reports.get((*key, name), AssignmentReport()) for name in assignments
+    }
+    worst = min(reports.values(), key=lambda each: _WORST_FIRST.index(each.state))
+    lags = [each.behind for each in reports.values() if each.behind is not None]
+    refused = [each for row in rows.values() for each in row.last_refused] if is_detailed else []
+
+    def partition(name: str) -> PartitionView:
+        row, report, node = (
+            rows[name],
+            reports[name],
+            None if shared_report else registry.holders.get((*key, name)),
+        )
+        return PartitionView(
+            name,
+            node,
+            report.state,
+            report.why,
+            row.ledger.position,
+            report.behind,
+            report.rate_per_s,
+            row.messages,
+        )
+
+    return TriggerView(
+        type=trigger.type,
+        package=trigger.pin,
+        has_positions=trigger.has_positions,
+        state=worst.state,
+        why=worst.why,
+        rate_per_s=round(sum(each.rate_per_s for each in reports.values()), 2),
+        behind=sum(lags) if lags else None,
+        messages=sum(row.messages for row in rows.values()),
+        refused=sum(row.refused for row in rows.values()),
+        repeated=sum(row.repeated for row in rows.values()),
+        last_error=registry.failures.get(key),
+        last_refused=sorted(refused, key=lambda each: -each.at)[:RECENT_REJECTIONS_MAX],
+        partitions=list(map(partition, names)) if is_detailed else [],
+        warnings=tuple(dict.fromkeys(text for each in reports.values() for text in each.warnings))[
+            :WARNINGS_MAX
+        ],
+    )

@@ -1,0 +1,191 @@
+"""What is to be decided next about a schedule: pure, by the clock that it is given.
+
+A due time may start until the next one comes, or for `start_within`; after that it is missed. Of those that a calendar
+has moved to one moment the last one starts, and covers the others.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import replace
+
+from node.features.triggers.definition import ScheduleDefinition
+from node.features.triggers.recurrence.calendar import BusinessCalendar
+from node.features.triggers.recurrence.clock_changes import local_time_at
+from node.features.triggers.recurrence.scheduled_times import ScheduledTime, next_scheduled_time, spread_delay
+from node.features.triggers.recurrence.watermarks import Watermark, watermark_at
+from node.features.triggers.rows import ScheduleLogEntry, SchedulePosition, ScheduleProgress
+from node.features.triggers.run_lifecycle import paused_text
+from node.features.triggers.time_format import time_text
+from node.language.v2.expressions.time_zones import zone_of
+
+LINES_MAX: Final = 1000
+"""Due times that one entry of the log decides: some 15 ms of work, or 50 by a calendar."""
+
+
+IN_DOUBT: Final = "the cluster has begun again from a copy, and it may have run before: look, then run it"
+ALREADY_DECIDED: Final = "the schedule had already advanced"
+LATE_S: Final = 60.0
+"""A due time that could not start by then looks at its calendar again: it may have closed."""
+
+
+@dataclass(frozen=True, slots=True)
+class AdvanceDecision:
+    """These are decided, and nothing starts. Without lines only the next due time is another."""
+
+    lines: list[ScheduleLogEntry]
+    position: SchedulePosition
+
+
+@dataclass(frozen=True, slots=True)
+class StartDecision:
+    """This one is to start."""
+
+    due: ScheduledTime
+    position: SchedulePosition
+
+
+@dataclass(frozen=True, slots=True)
+class LateDecision:
+    """It could not start yet, and should have ended by now."""
+
+    due: ScheduledTime
+
+
+@dataclass(frozen=True, slots=True)
+class Timetable:
+    """A schedule with its calendar, and by which rules its due times are computed."""
+
+    name: str
+    definition: ScheduleDefinition
+    calendar: BusinessCalendar | None
+    rules_version: str
+
+    def after(self, watermark: Watermark) -> ScheduledTime | None:
+        """The due time behind a mark."""
+        rule = self.definition.rule
+        if rule is None:
+            return None
+        spread_s = spread_delay(self.name, self.definition.spread_s)
+        return next_scheduled_time(rule, self.calendar, self.definition.body.on_closed, watermark, spread_s)
+
+    def closed_reason(self, moment: float) -> str:
+        """Why nothing may start then; "": it may."""
+        if self.calendar is None:
+            return ""
+        return self.calendar.why_closed(local_time_at(moment, zone_of(self.definition.zone))[0])
+
+    def position_at(self, watermark: Watermark, due: ScheduledTime | None) -> SchedulePosition:
+        """The schedule is at this mark, and this is next."""
+        if due is None:
+            return SchedulePosition(watermark, 0.0, 0.0, self.rules_version)
+        return SchedulePosition(watermark, due.start, due.time, self.rules_version)
+
+
+def next_step(
+    timetable: Timetable, progress: ScheduleProgress, now: float, refused: str = ""
+) -> AdvanceDecision | StartDecision | LateDecision | None:
+    """None: nothing is due, and the place is right. `refused`: why the next one could not start so far."""
+    watermark = progress.mark
+    lines: list[ScheduleLogEntry] = []
+    due = timetable.after(watermark)
+    while due is not None and due.start <= now and len(lines) < LINES_MAX:
+        following = timetable.after(due.mark)
+        line = _skipped_or_missed(timetable, progress, due, following, now, refused)
+        if line is None:
+            if lines:
+                break
+            finish_s = timetable.definition.finish_within_s
+            if refused and finish_s and due.start + finish_s <= now and progress.told_late < due.time:
+                return LateDecision(due)
+            return StartDecision(due, timetable.position_at(due.mark, following))
+        lines.append(line)
+        watermark, due = due.mark, following
+    position = timetable.position_at(watermark, due)
+    if not progress.rules and due is not None and due.start <= now:
+        position = replace(position, rules="")  # those are in doubt, too
+    if not lines and (position.start, position.time, position.rules) == (
+        progress.start,
+        progress.time,
+        progress.rules,
+    ):
+        return None
+    return AdvanceDecision(_merge_consecutive(lines), position)
+
+
+def skip_pending_times(timetable: Timetable, watermark: Watermark, now: float) -> list[ScheduleLogEntry]:
+    """Decisions about what is due and starts later, when somebody changes that: it does not start."""
+    lines: list[ScheduleLogEntry] = []
+    due = timetable.after(watermark)
+    while due is not None and due.time <= now and len(lines) < LINES_MAX:
+        lines.append(_log_entry("skipped", due, due.closed or "the schedule was changed before it started"))
+        due = timetable.after(due.mark)
+    return _merge_consecutive(lines)
+
+
+def skip_already_decided(
+    new: Timetable, old: Timetable, revision: int, now: float, until: float
+) -> list[ScheduleLogEntry]:
+    """Return the log lines for the times that a new revision adds between now and the last decision, which is `until`.
+
+    That decision is in the future if the clocks were ahead, or if a calendar moved a run to an earlier day. The
+    schedule continues after it, so the added times are skipped. At most `LINES_MAX` times are examined.
+    """
+    reason = f"{ALREADY_DECIDED} to {time_text(until)} when it was changed to revision {revision}"
+    lines: list[ScheduleLogEntry] = []
+    watermark = watermark_at(now, new.definition.zone)
+    for _ in range(LINES_MAX):
+        due = new.after(watermark)
+        if due is None or due.time > until:
+            break
+        known = old.after(watermark_at(due.time - 1, old.definition.zone))
+        if known is None or known.time != due.time:
+            lines.append(_log_entry("skipped", due, reason))
+        watermark = due.mark
+    return _merge_consecutive(lines)
+
+
+def _skipped_or_missed(
+    timetable: Timetable,
+    progress: ScheduleProgress,
+    due: ScheduledTime,
+    following: ScheduledTime | None,
+    now: float,
+    refused: str,
+) -> ScheduleLogEntry | None:
+    """The decision about a due time that has come and does not start; None: it is to start."""
+    if progress.paused is not None:
+        return _log_entry("skipped", due, paused_text(progress.paused))
+    if due.closed:
+        return _log_entry("skipped", due, due.closed)
+    if following is not None and not following.closed and following.start <= due.start:
+        return _log_entry(
+            "skipped", due, f"it is part of the run that was due at {time_text(following.time)}"
+        )
+    if not progress.rules:
+        return _log_entry("missed", due, IN_DOUBT)
+    until = following.start if following is not None else float("inf")
+    if timetable.definition.start_within_s is not None:
+        until = due.start + timetable.definition.start_within_s
+    if now >= until:
+        return _log_entry("missed", due, refused or "no node could start it in time")
+    closed = timetable.closed_reason(now) if now - due.start > LATE_S else ""
+    return _log_entry("missed", due, f"it was late, and then {closed}") if closed else None
+
+
+def _log_entry(what: str, due: ScheduledTime, reason: str) -> ScheduleLogEntry:
+    return ScheduleLogEntry(what, due.time, due.time, reason=reason)
+
+
+def _merge_consecutive(lines: list[ScheduleLogEntry]) -> list[ScheduleLogEntry]:
+    """Equal ones in a row are one."""
+    joined: list[ScheduleLogEntry] = []
+    for line in lines:
+        last = joined[-1] if joined else None
+        if last is not None and (last.what, last.reason) == (line.what, line.reason):
+            joined[-1] = ScheduleLogEntry(last.what, last.time, line.until, last.count + 1, last.reason)
+        else:
+            joined.append(line)
+    return joined

@@ -1,0 +1,88 @@
+"""What people paste from other tools: which five fields to write instead, and what five fields cannot say.
+
+- Quartz: seconds first, `?` for one of the two days, weekdays from Sunday = 1, sometimes a year at the end.
+- AWS: no seconds, but a year; `?` and weekdays as Quartz.
+- Spring, Azure, node-cron: seconds first, weekdays from Sunday = 0, as crontab. Spring has `?`, too.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from node.features.triggers.recurrence.cron_fields import MONTHS, WEEKDAYS, normalize_fields
+from node.features.triggers.recurrence.errors import WhenInvalid
+
+_NAMES: Final = "|".join(name[:3] for name in (*WEEKDAYS, *MONTHS))
+_FIELD: Final = re.compile(rf"([\d*?/,#LW-]|{_NAMES})+", re.ASCII)
+_WEEKDAY: Final = re.compile(r"(\d|[A-Z]{3})(?:-(\d|[A-Z]{3}))?(L|#\d)?(/\d)?", re.ASCII)
+_ANY: Final = ("*", "?")
+_FIVE: Final = "write five fields: minute, hour, day, month, weekday"
+_FROM: Final = {1: "from Quartz, where Sunday is 1", 0: "from Spring, where Monday is 1"}
+
+
+def explain_unsupported_cron(given: Sequence[str], path: str) -> str:
+    """Why this is refused, with the five fields to write instead where they can say the same."""
+    fields = [field.upper() for field in given]
+    known = [_FIELD.fullmatch(field) is not None for field in fields]
+    if len(fields) > 5 and all(known[:5]) and not all(known):
+        return f'write only the five fields: "{" ".join(given[:5])}"'
+    if not 5 <= len(fields) <= 7 or not all(known):
+        return f'{_FIVE}, such as "0 2 * * MON-FRI"; this has {len(fields)}'
+    has_year = len(fields) == 7 or (len(fields) == 6 and _ends_with_year(fields))
+    year = fields.pop() if has_year else "*"
+    seconds = fields.pop(0) if len(fields) == 6 else "0"
+    if year not in _ANY:
+        return f'{_FIVE}. A year, here {year}, cannot be said; single times go into {{"at": ["2027-01-04T08:00"]}}'
+    if fields[2] not in _ANY and fields[4] not in _ANY:
+        both = f"{fields[2]} and {fields[4]}"
+        return f"{_FIVE}. Crontab starts on either day, {both}, and other tools where both fit: that cannot be said"
+    sundays = (1,) if has_year else (1, 0) if "?" in fields else (0,)
+    try:
+        write = _translate(fields, sundays, path)
+    except WhenInvalid as error:
+        return f"{_FIVE}; {error}"
+    if seconds.strip("0"):
+        return f"{_FIVE}. Seconds, here {seconds}, cannot be said: at most one start a minute. The nearest is {write}"
+    return f"is in the form of another tool: write {write}"
+
+
+def _translate(fields: Sequence[str], sundays: Sequence[int], path: str) -> str:
+    """The five fields, once for each number that Sunday may have, where that makes a difference. Raises WhenInvalid."""
+    found: dict[str, str] = {}
+    failed = None
+    for sunday in sundays:
+        five = ["*" if field == "?" else field for field in fields[:4]] + [_weekdays(fields[4], sunday)]
+        try:
+            normalize_fields(five, path)
+        except WhenInvalid as error:
+            failed = error
+        else:
+            found[f'"{" ".join(five)}"'] = _FROM[sunday]
+    if failed is not None and not found:
+        raise failed
+    return ", or ".join(f"{five} if it is {tool}" if len(found) > 1 else five for five, tool in found.items())
+
+
+def _ends_with_year(fields: Sequence[str]) -> bool:
+    """Of six: a `?` stands for a day or a weekday, and tells where these are."""
+    return "?" in (fields[2], fields[4]) or re.search(r"\d{4}", fields[5]) is not None
+
+
+def _weekdays(text: str, sunday: int) -> str:
+    """With names for numbers, where Sunday has this one."""
+    return ",".join(_weekday(term, sunday) for term in text.split(","))
+
+
+def _weekday(term: str, sunday: int) -> str:
+    if term == "?" or (term == "L" and sunday):
+        return "*" if term == "?" else "SAT"  # the last day of the week
+    found = _WEEKDAY.fullmatch(term)
+    if found is None:
+        return term
+    first, last, special, step = found.groups(default="")
+    if step and not last:
+        last = "SAT" if sunday else "SUN"
+    days = [WEEKDAYS[(int(day) - sunday) % 7][:3] if day.isdigit() else day for day in (first, last) if day]
+    return "-".join(days) + special + step

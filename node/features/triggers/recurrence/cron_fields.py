@@ -1,0 +1,110 @@
+"""The five fields of a cron expression: what crontab's users write in each, in the form that `cronsim` takes.
+
+What `cronsim` would take and nobody means, such as a step of 90 minutes, is refused with what to write instead.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from node.features.triggers.recurrence.errors import WhenInvalid
+
+
+class CronField(NamedTuple):
+    """`names` begin with that of `first`. The weekday 7 is Sunday, as 0 is: eight numbers for seven days."""
+
+    name: str
+    first: int
+    last: int
+    size: int
+    names: tuple[str, ...] = ()
+
+
+WEEKDAYS: Final = ("SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY")
+MONTHS: Final = (
+    *("JANUARY", "FEBRUARY", "MARCH", "APRIL", "MAY", "JUNE", "JULY", "AUGUST"),
+    *("SEPTEMBER", "OCTOBER", "NOVEMBER", "DECEMBER"),
+)
+MINUTE: Final = CronField("minute", 0, 59, 60)
+HOUR: Final = CronField("hour", 0, 23, 24)
+DAY: Final = CronField("day", 1, 31, 31)
+MONTH: Final = CronField("month", 1, 12, 12, MONTHS)
+WEEKDAY: Final = CronField("weekday", 0, 7, 7, WEEKDAYS)
+FIELDS: Final = (MINUTE, HOUR, DAY, MONTH, WEEKDAY)
+
+_EVERY: Final = {MINUTE: "m", HOUR: "h", DAY: "d", MONTH: "mo", WEEKDAY: "d"}
+_JENKINS: Final = re.compile(r"H(\(.*\))?(/\d+)?")
+
+
+def normalize_fields(fields: Sequence[str], path: str) -> str:
+    """Raises WhenInvalid."""
+    return " ".join(
+        ",".join(_normalize_term(field, term, path) for term in given.upper().split(","))
+        for field, given in zip(FIELDS, fields, strict=True)
+    )
+
+
+def _normalize_term(field: CronField, text: str, path: str) -> str:
+    """One of those that commas part."""
+    if (special := _normalize_special(field, text, path)) is not None:
+        return special
+    base, slash, given = text.partition("/")
+    step = _parse_step(field, given, path) if slash else 1
+    if base == "*":
+        return f"*/{step}" if slash else "*"
+    first, dash, last = base.partition("-")
+    start = parse_field_value(field, first, path)
+    if not dash:
+        return f"{start}/{step}" if slash else str(start)
+    end = parse_field_value(field, last, path)
+    if start <= end:
+        return f"{start}-{end}/{step}" if slash else f"{start}-{end}"
+    # Over the end and on from the start: FRI-MON, or the hours 22-2.
+    numbers = range(start - field.first, start - field.first + (end - start) % field.size + 1, step)
+    return ",".join(str(field.first + number % field.size) for number in numbers)
+
+
+def _normalize_special(field: CronField, text: str, path: str) -> str | None:
+    """`L`, `LW`, `5L` and `FRI#2`; None for anything else."""
+    if _JENKINS.fullmatch(text):
+        advice = f'"{text}" is of Jenkins: write a number; "spread" keeps schedules from starting all at once'
+        raise WhenInvalid(path, advice)
+    if field is WEEKDAY and (found := re.fullmatch(r"(.+)#([1-5])", text)):
+        return f"{parse_field_value(field, found[1], path)}#{found[2]}"
+    if field is WEEKDAY and text.endswith("L"):
+        if text == "L":
+            raise WhenInvalid(path, 'the weekday "L" does not say which: FRIL is the last Friday of a month')
+        return f"{parse_field_value(field, text[:-1], path)}L"
+    if field is DAY and text in ("L", "LW"):
+        return text
+    if field is DAY and re.fullmatch(r"L-\d+|\d+W", text):
+        known = "L is the last day of a month, and LW the last from Monday to Friday"
+        raise WhenInvalid(path, f'the day "{text}" cannot be given; {known}')
+    return None
+
+
+def _parse_step(field: CronField, text: str, path: str) -> int:
+    if not (text.isascii() and text.isdigit() and int(text[:9])):
+        raise WhenInvalid(path, f'write a number from 1 behind the "/" of the {field.name}, not "{text}"')
+    step = int(text[:9])
+    if step > field.size:
+        instead = f'; {{"every": "{step}{_EVERY[field]}"}} does it'
+        raise WhenInvalid(
+            path, f"steps of {step} do not fit into the {field.size} of the {field.name}{instead}"
+        )
+    return step
+
+
+def parse_field_value(field: CronField, text: str, path: str) -> int:
+    if text.isascii() and text.isdigit() and len(text) < 9 and field.first <= int(text) <= field.last:
+        return int(text)
+    named = [number for number, name in enumerate(field.names, field.first) if name.startswith(text)]
+    if len(text) >= 3 and named:
+        return named[0]
+    names = f", or {field.names[0][:3]} to {field.names[-1][:3]}" if field.names else ""
+    midnight = "; midnight is 0" if field is HOUR and text == "24" else ""
+    raise WhenInvalid(
+        path, f'the {field.name} is {field.first} to {field.last}{names}, not "{text}"{midnight}'
+    )

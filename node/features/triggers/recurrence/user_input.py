@@ -1,0 +1,52 @@
+"""Text as people type and paste it: blanks that nobody sees, dashes of word processors, quotes around it."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from node.features.triggers.recurrence.errors import WhenInvalid
+
+YEARS: Final = range(1970, 2500)  # others are slips of the finger
+
+_ASCII_EQUIVALENTS: Final = str.maketrans(
+    {**dict.fromkeys("‐‑‒–—―−", "-"), **dict.fromkeys("∗⁎✱", "*"), **dict.fromkeys("‘’‛", "'")}
+)
+_QUOTES: Final = "\"'`“”„«» \t\r\n"
+_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d(:\d\d)?)?(Z|[+-]\d\d:\d\d)?", re.ASCII)
+
+
+def normalize_text(raw: Any, path: str, chars_max: int) -> str:
+    """The same with plain signs and single blanks. Raises WhenInvalid for what is no text, empty or too long."""
+    if not isinstance(raw, str):
+        raise WhenInvalid(path, f"write text in quotes, not {str(raw)[:40]}")
+    text: str = raw
+    if len(text) > chars_max:
+        raise WhenInvalid(path, f"has {len(text)} characters; at most {chars_max} are read")
+    if not text.isascii():
+        text = unicodedata.normalize("NFKC", text).translate(_ASCII_EQUIVALENTS)
+        text = "".join(each for each in text if unicodedata.category(each) != "Cf")
+    text = " ".join(text.strip(_QUOTES).split())
+    if not text:
+        raise WhenInvalid(path, "is empty")
+    return text
+
+
+def read_time(raw: Any, path: str) -> datetime:
+    """`2027-01-04T08:00`, also with seconds or an offset, or only the day, which is its first minute. 24:00 is the end
+    of a day. Raises WhenInvalid.
+    """
+    if isinstance(raw, str) and _TIME.fullmatch(raw):
+        text = raw
+    elif _TIME.fullmatch(text := normalize_text(raw, path, 60).upper()) is None:
+        raise WhenInvalid(path, f'write a time as 2027-01-04T08:00, not "{text}"')
+    days = 1 if text[11:16] == "24:00" else 0
+    try:
+        time = datetime.fromisoformat(text[:11] + "00:00" + text[16:] if days else text) + timedelta(days)
+    except (ValueError, OverflowError):
+        raise WhenInvalid(path, f'"{text}" is on no calendar or clock') from None
+    if time.year not in YEARS:
+        raise WhenInvalid(path, f'the year of "{text}" is not from {YEARS[0]} to {YEARS[-1]}')
+    return time

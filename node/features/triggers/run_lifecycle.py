@@ -1,0 +1,693 @@
+"""What becomes of due times, in `apply`: each gets one decision, with its start in the same entry of the log.
+
+`Schedules` is told by the coordinator of the starts and ends of its runs (run/starters.py). What a decision changes for
+others follows at once: runs that wait for it go on, and whoever is to be told of trouble is started.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable
+from math import nextafter
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.coordinator.run.commands.executions import MESSAGE_REFUSED, Start
+from node.coordinator.run.lifecycle.admission import unavailable_slots
+from node.coordinator.run.lifecycle.classification import classification_of
+from node.coordinator.run.lifecycle.triggers import PausedTrigger, TriggerOwner, TriggerRows, TriggerText
+from node.coordinator.run.releases.canary_counts import enrol_in_release
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.effects import CommandRefused, FeatureRecord
+from node.coordinator.state.executions.journal import EntryKind, JournalEntry
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.flow_control.slots import TURN
+from node.coordinator.state.resources.workflows import draw_of, resolve
+from node.coordinator.state.state import Execution, Gate, State
+from node.coordinator.state.tables import PackedRows, Table, encode
+from node.features.triggers.backlog import add_to_backlog, backlog_of, is_too_large, release_backlog
+from node.features.triggers.descriptions import paused_trigger, trigger_owners, trigger_text
+from node.features.triggers.message_triggers.ledger import LedgerStep
+from node.features.triggers.message_triggers.rows import TRIGGERS, paused_of
+from node.features.triggers.message_triggers.state import apply_ledger_step, is_next_step
+from node.features.triggers.rows import (
+    BACKFILLS,
+    DELIVERIES,
+    INCOMPLETE_RUNS,
+    NAME,
+    SCHEDULE_PROGRESS,
+    IncompleteRun,
+    Key,
+    RunClaim,
+    Schedule,
+    ScheduleLogEntry,
+    SchedulePosition,
+    ScheduleProgress,
+    WebhookDelivery,
+    log_number_at,
+    log_owner_of,
+    timer_of,
+)
+from node.features.triggers.time_format import time_text
+from node.language import codec
+from node.language.messages import StepError
+from node.language.versions.calls import SubWorkflowCall
+from node.tenants import key_of
+from node.values.classified_format import mask_classified_text
+from node.values.encrypted_format import is_opaque
+from node.values.policy_keys import ROUTING_KEY_PREFIX, compute_keys_or_shared
+from thaiyyal.api.workflows.names import VersionPin, split_name
+
+PAUSED_PREFIX: Final = "paused by "
+"""Every refusal that is caused by a pause starts with this text, also on a leader of release 0.22.0."""
+_DURATIONS_MAX: Final = 5
+_decode_claim: Final = msgspec.msgpack.Decoder(RunClaim).decode
+
+
+class _VersionField(msgspec.Struct):
+    version: VersionPin = None
+
+
+_decode_version_field: Final = msgspec.json.Decoder(_VersionField).decode
+_FAILURE_HANDLER_INPUTS: Final = ("schedule", "time", "what", "reason", "execution_id")
+
+
+class ScheduleRows(PackedRows[Key, Schedule], TriggerRows[Key, Schedule]):
+    """Every schedule, and which come after which."""
+
+    __slots__ = ("_dependents", "_events", "_names")
+
+    decoder = msgspec.msgpack.Decoder(Schedule)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._dependents: dict[Key, dict[str, None]] = {}  # schedule -> names of those that wait for it
+        self._events: dict[Key, dict[str, None]] = {}  # (tenant, type) -> names of those that it starts
+        self._names: dict[str, dict[str, None]] = {}  # by tenant
+
+    def __setitem__(self, key: Key, schedule: Schedule) -> None:
+        self._remove_from_indexes(key)
+        self._add_to_indexes(key, schedule)
+        super().__setitem__(key, schedule)
+
+    def __delitem__(self, key: Key) -> None:
+        self._remove_from_indexes(key)
+        super().__delitem__(key)
+
+    def load(self, rows: Iterable[tuple[Key, Schedule]]) -> None:
+        """See Rows."""
+        super().load(rows)
+        for key, schedule in self.items():
+            self._add_to_indexes(key, schedule)
+
+    def calls(self, tenant: str) -> Iterable[tuple[str, SubWorkflowCall]]:
+        """See Rows. One that tells a workflow has no name here: who sees that workflow need not see the schedule."""
+        for name in self._names.get(tenant, ()):
+            row = self[tenant, name]
+            given = (
+                None if is_opaque(row.inputs) else frozenset(codec.decode(row.inputs) if row.inputs else ())
+            )
+            yield (
+                f"schedule {name}",
+                SubWorkflowCall("", row.workflow, _decode_version_field(row.definition).version, given),
+            )
+            if row.tell:
+                yield (
+                    "`tell` of a schedule",
+                    SubWorkflowCall("", *split_name(row.tell), frozenset(_FAILURE_HANDLER_INPUTS)),
+                )
+
+    def _add_to_indexes(self, key: Key, schedule: Schedule) -> None:
+        self._names.setdefault(key[0], {})[key[1]] = None
+        for name in schedule.after:
+            self._dependents.setdefault((key[0], name), {})[key[1]] = None
+        if schedule.event:
+            self._events.setdefault((key[0], schedule.event), {})[key[1]] = None
+
+    def _remove_from_indexes(self, key: Key) -> None:
+        known = self.get(key)
+        if known is None:
+            return
+        del self._names[key[0]][key[1]]
+        if not self._names[key[0]]:
+            del self._names[key[0]]
+        for name in known.after:
+            del self._dependents[key[0], name][key[1]]
+            if not self._dependents[key[0], name]:
+                del self._dependents[key[0], name]
+        if known.event:
+            del self._events[key[0], known.event][key[1]]
+            if not self._events[key[0], known.event]:
+                del self._events[key[0], known.event]
+
+    def names(self, tenant: str) -> Collection[str]:
+        """Of the schedules of a tenant, in no order."""
+        return self._names.get(tenant, {})
+
+    def dependents(self, key: Key) -> list[str]:
+        """Names of the schedules that come after this one."""
+        return sorted(self._dependents.get(key, ()))
+
+    def started_by(self, tenant: str, event: str) -> list[str]:
+        """Names of the schedules that events of this type start."""
+        return sorted(self._events.get((tenant, event), ()))
+
+    def find_cycle(self, key: Key, after: Iterable[str]) -> list[str]:
+        """The names of a circle that there would be if this one came after those; [] without one."""
+        tenant, name = key
+        dependent = dict.fromkeys(after, name)  # of each that was found, one that comes after it
+        found = list(dependent)
+        while found:
+            at = found.pop()
+            if at == name:
+                path = [name, dependent[name]]
+                while path[-1] != name:
+                    path.append(dependent[path[-1]])
+                return path[::-1]
+            known = self.get((tenant, at))
+            for other in known.after if known is not None else ():
+                if other not in dependent:
+                    dependent[other] = at
+                    found.append(other)
+        return []
+
+    def check_invariants(self) -> None:
+        """See Rows."""
+        rebuilt = ScheduleRows()
+        rebuilt.load(self.items())
+        assert (rebuilt._names, rebuilt._dependents) == (self._names, self._dependents)
+        assert rebuilt._events == self._events
+
+    # ---- see Starters ------------------------------------------------------------------------------------------
+
+    def owner(self, tenant: str, name: str) -> str:
+        """Return the user who saved the schedule last."""
+        schedule = self.get((tenant, name))
+        return schedule.changed_by if schedule is not None else ""
+
+    def claim(
+        self, t: Transition, start: Start, starter: TriggerOrigin, full: str
+    ) -> TriggerOrigin | CommandRefused:
+        """See Starters."""
+        key = start.tenant, starter.name
+        progress, claim = SCHEDULE_PROGRESS.of(t.state).get(key), _decode_claim(start.claim)
+        if progress is None:
+            return CommandRefused("not_found", f"there is no schedule {starter.name!r}")
+        if claim.step is not None:
+            return _claim_messages(t, start, starter, progress, claim.step, full)
+        backfill = BACKFILLS.of(t.state).get((*key, starter.batch)) if starter.batch else None
+        if claim.before is not None and claim.before != (
+            backfill.mark if backfill is not None else progress.mark
+        ):
+            return CommandRefused("conflict", "another decision about this due time came first")
+        if starter.batch and (backfill is None or backfill.status != "running"):
+            return CommandRefused("conflict", f"the backfill {starter.batch} does not go on")
+        is_delivery = claim.before is None and not claim.by and t.state.level >= LEVEL_0_23
+        if is_delivery and starter.on_full != "queue" and (progress.paused or backlog_of(t.state, key)):
+            starter = replace(starter, on_full="queue")  # An overlap that a pause has caused drops nothing.
+        if progress.paused is None or claim.by:
+            rejection = full or _rejection_reason(t, start, starter)
+        elif not is_delivery:
+            rejection = paused_text(progress.paused)
+        elif _rejection_reason(t, start, starter) or is_too_large(t.state, key):
+            return CommandRefused("overloaded", paused_text(progress.paused), limit="schedules.waiting_max")
+        else:
+            rejection = ""
+        if rejection and claim.by:
+            return CommandRefused("conflict", rejection)
+        if rejection and claim.before is None and starter.on_full != "reject" and progress.paused is None:
+            return CommandRefused("overloaded", rejection, limit="schedules.waiting_max")
+        what, id = ("skipped", "") if rejection else ("started", start.id)
+        line = ScheduleLogEntry(
+            what,
+            starter.time,
+            starter.time,
+            reason=rejection,
+            execution_id=id,
+            since=starter.since if id else 0.0,
+            batch=starter.batch,
+            by=claim.by,
+            delivery=claim.delivery,
+        )
+        progress = append_log_entry(t, key, progress, line)
+        if claim.event:
+            store_delivery(t, key, claim.delivery, WebhookDelivery(starter.time, claim.event))
+        if backfill is not None:
+            position = claim.moved
+            assert position is not None, "a backfill moves its own mark"
+            BACKFILLS.of(t.state)[(*key, starter.batch)] = replace(
+                backfill,
+                mark=position.mark,
+                since=starter.time,
+                started=backfill.started + bool(id),
+                left_out=backfill.left_out + (not id),
+            )
+        elif id and starter.since <= progress.since < starter.time:
+            # else the next one covers what it leaves out
+            progress = replace(progress, since=starter.time, last=line)
+        save_progress(t, key, progress if backfill is not None else advance_progress(progress, claim.moved))
+        if rejection:
+            unblock_dependents(t, key)
+            return CommandRefused("skipped", rejection)
+        return replace(starter, line=progress.number, delivery=claim.delivery)
+
+    def accepted(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """See Starters."""
+        if SCHEDULE_PROGRESS.of(t.state)[x.tenant, starter.name].paused is not None:
+            add_to_backlog(t, x)
+
+    def waits_for(self, state: State, x: Execution, starter: TriggerOrigin) -> str:
+        """See Starters."""
+        if starter.batch:
+            backfill = BACKFILLS.of(state).get((x.tenant, starter.name, starter.batch))
+            if backfill is not None and backfill.status == "paused":
+                return f"for its backfill {starter.batch}, which is paused"
+        schedule = self.get((x.tenant, starter.name))
+        for other in schedule.after if schedule is not None else ():
+            why = _dependency_wait_reason(state, (x.tenant, other), *_period(starter))
+            if why:
+                return why
+        return ""
+
+    def wait_needs_action(self, state: State, x: Execution, starter: TriggerOrigin) -> bool:
+        """Return whether the run waits for a paused backfill, or for a run that failed or was missed."""
+        backfill = BACKFILLS.of(state).get((x.tenant, starter.name, starter.batch))
+        if backfill is not None and backfill.status == "paused":
+            return True
+        schedule, rows = self.get((x.tenant, starter.name)), INCOMPLETE_RUNS.of(state)
+        since, until = _period(starter)
+        return any(
+            since < time and (rows[x.tenant, other, time].first or time) <= until
+            for other in (schedule.after if schedule is not None else ())
+            for time in rows.keys_for((x.tenant, other))
+        )
+
+    def describe(self, tenant: str, name: str) -> TriggerText:
+        """See Starters."""
+        return trigger_text(name, self.get((tenant, name)))
+
+    def paused_trigger(self, state: State, key: Key) -> PausedTrigger | None:
+        """See Starters."""
+        paused = paused_of(state, key) if key in self else None
+        return None if paused is None else paused_trigger(key, self[key], paused)
+
+    def trigger_owners(self, state: State, key: Key) -> list[TriggerOwner]:
+        """See Starters."""
+        return trigger_owners(state, key, self[key]) if key in self else []
+
+    def late(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """See Starters."""
+        if x.gate == Gate.OPEN:
+            reason = f"it has not ended by {time_text(starter.late)}"
+        else:
+            waits = self.waits_for(t.state, x, starter) if x.gate == Gate.AFTER else "it waits for its turn"
+            if x.gate == Gate.BUDGET:
+                waits = "a budget holds it"
+            elif starter.is_backlog and x.paused is not None:
+                waits = "it is paused"
+            reason = f"it has not begun by {time_text(starter.late)}: {waits}"
+        start_failure_handler(t, (x.tenant, starter.name), starter.time, "late", reason, x.id)
+
+    def ended(self, t: Transition, x: Execution, starter: TriggerOrigin) -> None:
+        """See Starters."""
+        key = x.tenant, starter.name
+        _record_end(t, key, x, starter)
+        progress = SCHEDULE_PROGRESS.of(t.state).get(key)
+        if progress is None:
+            return  # deleted since; one of this name that comes later has the log of both
+        has_times = key not in TRIGGERS.of(t.state)  # a message is no due time that others could miss
+        if x.status == "completed":
+            if has_times:
+                clear_incomplete(t, key, *_period(starter))
+            duration_s = x.finished_at - (x.started_at or x.created_at)
+            failures = progress.failures if starter.batch else 0
+            progress = replace(
+                progress, failures=failures, took_s=(*progress.took_s, duration_s)[-_DURATIONS_MAX:]
+            )
+        elif x.status == "failed":
+            if has_times:
+                record_incomplete(t, key, starter.time, IncompleteRun(x.status, starter.since, x.id))
+            reason = x.error.message if x.error is not None else ""
+            reason = mask_classified_text(reason) if x.key_rows else reason
+            if not starter.batch:  # data of long ago may be gone: that says nothing about the next due time
+                progress = self._pause_if_failing(t, key, replace(progress, failures=progress.failures + 1))
+            start_failure_handler(t, key, starter.time, "failed", reason, x.id)
+        else:  # somebody wanted no more of it, so nobody waits for it
+            abandon_failed_run(t, key, starter.time, x.id)
+        if progress.last is not None and progress.last.execution_id == x.id:
+            progress = replace(progress, last=replace(progress.last, status=x.status, ended_at=x.finished_at))
+        save_progress(t, key, progress)
+        _count_in_backfill(t, key, x, starter)
+        unblock_dependents(t, key)
+
+    def _pause_if_failing(self, t: Transition, key: Key, progress: ScheduleProgress) -> ScheduleProgress:
+        schedule = self[key]
+        if progress.paused is not None or not 0 < schedule.pause_after <= progress.failures:
+            return progress
+        reason = f"{progress.failures} runs in a row have failed"
+        return replace(progress, paused=PauseInfo(t.now, "pause_after", reason))
+
+
+SCHEDULES: Final = Table("schedules", "tenant TEXT, name TEXT, row BLOB", ScheduleRows, home="slice")
+
+
+def paused_text(paused: PauseInfo) -> str:
+    """Why nothing starts."""
+    return PAUSED_PREFIX + paused.by + (f": {paused.reason}" if paused.reason else "")
+
+
+def _rejection_reason(t: Transition, start: Start, starter: TriggerOrigin) -> str:
+    """Why a run cannot even wait for its turn; "": it can, or has it at once."""
+    runs = t.state.runs_of(NAME, start.tenant, starter.name)
+    if starter.on_full == "reject":
+        count, oldest = unavailable_slots(t, (start.tenant, starter.key), TURN)
+        if count < starter.most:
+            return ""
+        x = t.state.executions[oldest]
+        due = f", due at {time_text(x.starter.time)}," if x.starter is not None else ""
+        return f"execution {x.id}{due} is still under way (concurrency.max: {starter.most})"
+    limit = t.state.limits.schedules.waiting_max
+    gates = Gate.TURN, Gate.AFTER, Gate.BUDGET
+    waiting = sum(x.gate in gates for x in runs.values()) if len(runs) >= limit else 0
+    return f"{waiting} runs wait already (limit: schedules.waiting_max)" if waiting >= limit else ""
+
+
+def count_waiting_runs(state: State, key: Key, limit: int | None) -> int:
+    """Those that wait for their turn. `most` of all have one at once; None: of each key, so they are counted, and with
+    them those that a budget holds: else every new key would be taken."""
+    runs = state.runs_of(NAME, *key)
+    if limit is not None:
+        return len(runs) - limit
+    return sum(x.gate in (Gate.TURN, Gate.BUDGET) for x in runs.values())
+
+
+def _claim_messages(
+    t: Transition,
+    start: Start,
+    starter: TriggerOrigin,
+    progress: ScheduleProgress,
+    step: LedgerStep,
+    full: str,
+) -> TriggerOrigin | CommandRefused:
+    """See `Starters.claim`. What has no room stays with its server, unless the schedule says `reject`."""
+    key = start.tenant, starter.name
+    if progress.paused is not None or not is_next_step(t.state, key, step):
+        return CommandRefused("conflict", "it is not the next step of the partition's holder")
+    if start.refused:
+        what, reason = "refused", start.refused
+    elif starter.on_full == "reject":
+        reason = full or _rejection_reason(t, start, starter)
+        what = "skipped" if reason else "started"
+    elif reason := full or _queue_full_reason(t, key, starter):
+        return CommandRefused("overloaded", reason, limit="schedules.waiting_max")
+    else:
+        what = "started"
+    apply_ledger_step(t, key, step, start)
+    if what == "skipped":
+        save_progress(
+            t,
+            key,
+            append_log_entry(
+                t, key, progress, ScheduleLogEntry(what, starter.time, starter.time, reason=reason)
+            ),
+        )
+        return CommandRefused("skipped", reason)
+    line = ScheduleLogEntry(what, starter.time, starter.time, 1, reason, start.id, starter.since)
+    progress = append_log_entry(t, key, progress, line)
+    SCHEDULE_PROGRESS.of(t.state)[key] = replace(progress, since=starter.time, last=line)
+    return replace(starter, line=progress.number)
+
+
+def _queue_full_reason(t: Transition, key: Key, starter: TriggerOrigin) -> str:
+    """Where runs have to be counted, that is done for each 64th only: so many more may come to wait."""
+    limit, runs = t.state.limits.schedules.waiting_max, len(t.state.runs_of(NAME, *key))
+    is_shared = starter.key != f"{NAME}/{starter.name}"
+    if runs < limit or (is_shared and runs % 64):
+        return ""
+    if count_waiting_runs(t.state, key, None if is_shared else starter.most) < limit:
+        return ""
+    return f"{limit} runs wait for their turn (concurrency.max: {starter.most})"
+
+
+def _period(starter: TriggerOrigin) -> tuple[float, float]:
+    """Due times behind the first and up to the second are those of a run: its own at least."""
+    return min(starter.since, nextafter(starter.time, 0.0)), starter.time
+
+
+def _dependency_wait_reason(state: State, key: Key, since: float, until: float) -> str:
+    """Which run of this schedule, due behind `since` and up to `until`, has not completed; "": all have."""
+    progress, name = SCHEDULE_PROGRESS.of(state).get(key), key[1]
+    if progress is None:
+        return ""
+    for x in state.runs_of(NAME, *key).values():
+        if x.starter is not None and since < x.starter.time <= until:
+            return f"for execution {x.id} of {name!r}, due at {time_text(x.starter.time)}"
+    if progress.start and since < progress.time <= until:
+        return f"for the run of {name!r} that is due at {time_text(progress.time)}"
+    rows = INCOMPLETE_RUNS.of(state)
+    for time in rows.keys_for(key):
+        row = rows[(*key, time)]
+        first = row.first or time
+        if since < time and first <= until:
+            at = f"{name!r} that was due at {time_text(time if time <= until else first)}"
+            if row.execution_id:
+                return f"for the run of {at}: execution {row.execution_id} is {row.what}; retry it"
+            run = f"thaiyyal-node schedules run {name} --time {time_text(time)}"
+            return f"for a run of {at} and was missed: {run}"
+    return ""
+
+
+def unblock_dependents(t: Transition, key: Key) -> None:
+    """Something has changed of this schedule: runs that wait for it may begin."""
+    for name in SCHEDULES.of(t.state).dependents(key):
+        unblock_runs(t, (key[0], name))
+
+
+def unblock_runs(t: Transition, key: Key) -> None:
+    """Runs of this schedule that have their turn begin, if nothing keeps them."""
+    schedules = SCHEDULES.of(t.state)
+    for x in list(t.state.runs_of(NAME, *key).values()):
+        if x.gate != Gate.AFTER or x.starter is None or schedules.waits_for(t.state, x, x.starter):
+            continue
+        t.touch(x)
+        t.check_dependencies(x, t.state.definitions[x.plan].program)
+
+
+def cancel_waiting(t: Transition, key: Key, why: str, backfill_id: str = "") -> None:
+    """Runs that have not begun end here; of one backfill, if it is named."""
+    for x in list(t.state.runs_of(NAME, *key).values()):
+        if (
+            x.gate == Gate.OPEN
+            or x.ending
+            or x.starter is None
+            or (backfill_id and x.starter.batch != backfill_id)
+        ):
+            continue
+        t.touch(x)
+        x.journal.append(JournalEntry(EntryKind.CANCELLING, t.now, text=why))
+        error = StepError("cancelled", f"cancelled: {why}", None, retryable=False)
+        t.end(x, t.state.definitions[x.plan].program, "cancelled", error)
+
+
+# ---- how far a schedule is --------------------------------------------------------------------------------------
+
+
+def save_progress(t: Transition, key: Key, progress: ScheduleProgress) -> None:
+    """With the alarm for its next due time."""
+    progress_rows = SCHEDULE_PROGRESS.of(t.state)
+    before = progress_rows.get(key)
+    previous_start = before.start if before is not None else 0.0
+    if previous_start != progress.start:
+        if previous_start:
+            t.fx.timers_cleared.append(timer_of(key, previous_start))
+        if progress.start:
+            t.fx.timers.append(timer_of(key, progress.start))
+    progress_rows[key] = progress
+    if before is not None and before.paused != progress.paused:
+        _pause_changed(t, key, is_paused=progress.paused is not None)
+
+
+def _pause_changed(t: Transition, key: Key, *, is_paused: bool) -> None:
+    """Stop or restart the processing of messages, deliveries and events."""
+    if key in TRIGGERS.of(t.state):
+        TRIGGERS.of(t.state).on_change()
+    schedule = SCHEDULES.of(t.state)[key]
+    if not is_paused:
+        release_backlog(t, key)
+    elif (schedule.hook or schedule.event) and t.state.level >= LEVEL_0_23:
+        for x in t.state.runs_of(NAME, *key).values():
+            add_to_backlog(t, x)
+
+
+def advance_progress(progress: ScheduleProgress, position: SchedulePosition | None) -> ScheduleProgress:
+    """Its mark and next due time are these; None: they stay."""
+    if position is None:
+        return progress
+    return replace(
+        progress, mark=position.mark, start=position.start, time=position.time, rules=position.rules
+    )
+
+
+def append_log_entry(
+    t: Transition, key: Key, progress: ScheduleProgress, line: ScheduleLogEntry
+) -> ScheduleProgress:
+    """Write a line into the log of a schedule. One that says the same as the last grows it: that one is in the place
+    until another follows."""
+    last = progress.open
+    if last is not None:
+        same = (last.what, last.reason, last.batch) == (line.what, line.reason, line.batch)
+        if same and not line.delivery and not line.execution_id:
+            merged = replace(last, until=line.until, count=last.count + line.count)
+            return replace(progress, open=merged)
+        _record(t, key, progress.number, last)
+    number = max(progress.number + 1, log_number_at(t.now))
+    if line.execution_id:
+        _record(t, key, number, line)
+        return replace(progress, number=number, open=None)
+    return replace(progress, number=number, open=line)
+
+
+def _record(t: Transition, key: Key, number: int, line: ScheduleLogEntry) -> None:
+    t.fx.recorded.append(FeatureRecord(log_owner_of(key), number, t.state.accepted, t.now, encode(line)))
+
+
+def close_log(t: Transition, key: Key, progress: ScheduleProgress) -> None:
+    """The schedule goes: its last line is in the log."""
+    if progress.open is not None:
+        _record(t, key, progress.number, progress.open)
+
+
+def _record_end(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:
+    """The line of a run gets how it has ended."""
+    error = x.error
+    refused = error.message if error is not None and error.code == MESSAGE_REFUSED and not error.node else ""
+    line = ScheduleLogEntry(
+        "refused" if refused else "started",
+        starter.time,
+        starter.time,
+        reason=refused,
+        execution_id=x.id,
+        since=starter.since,
+        status=x.status,
+        ended_at=x.finished_at,
+        batch=starter.batch,
+        by=starter.by,
+        delivery=starter.delivery,
+    )
+    _record(t, key, starter.line, line)
+
+
+def store_delivery(t: Transition, key: Key, id: str, delivery: WebhookDelivery) -> None:
+    """In the place of the oldest."""
+    rows = DELIVERIES.of(t.state)
+    rows[(*key, id)] = delivery
+    ids = rows.keys_for(key)
+    for old in ids[: max(len(ids) - t.state.limits.schedules.deliveries_kept, 0)]:
+        del rows[(*key, old)]
+
+
+def record_incomplete(t: Transition, key: Key, time: float, row: IncompleteRun) -> None:
+    """A due time has no completed run. Of too many the oldest are forgotten: nothing waits for them any more."""
+    rows = INCOMPLETE_RUNS.of(t.state)
+    known = rows.get((*key, time))
+    if known is not None and known.first:  # somebody has run what was missed, and it has failed
+        row = replace(row, first=known.first)
+    rows[(*key, time)] = row
+    times = rows.keys_for(key)
+    if len(times) > t.state.limits.schedules.unsettled_max:
+        del rows[(*key, times[0])]
+
+
+def abandon_failed_run(t: Transition, key: Key, time: float, execution_id: str) -> None:
+    """A run that had failed is not tried any more. What it was to make up for is still missed."""
+    rows = INCOMPLETE_RUNS.of(t.state)
+    row = rows.get((*key, time))
+    if row is None or row.execution_id != execution_id:
+        return
+    if row.first:
+        rows[(*key, time)] = replace(row, what="missed", execution_id="")
+    else:
+        del rows[(*key, time)]
+
+
+def clear_incomplete(t: Transition, key: Key, since: float, until: float) -> None:
+    """A run that covers the time between these has completed. Of due times that were missed in a row it may have
+    covered some."""
+    rows = INCOMPLETE_RUNS.of(t.state)
+    for time in rows.keys_for(key):
+        row = rows[(*key, time)]
+        first = row.first or time
+        if time <= since or until < first:
+            continue
+        del rows[(*key, time)]
+        if first <= since:
+            rows[(*key, since)] = row
+        if until < time:
+            rows[(*key, time)] = replace(row, first=until + 1.0)  # due times are whole seconds
+
+
+def _count_in_backfill(t: Transition, key: Key, x: Execution, starter: TriggerOrigin) -> None:
+    rows = BACKFILLS.of(t.state)
+    backfill = rows.get((*key, starter.batch)) if starter.batch else None
+    if backfill is not None:
+        completed, failed = x.status == "completed", x.status == "failed"
+        rows[(*key, starter.batch)] = replace(
+            backfill, completed=backfill.completed + completed, failed=backfill.failed + failed
+        )
+
+
+# ---- telling ----------------------------------------------------------------------------------------------------
+
+
+CLASSIFIED_HANDLER_ERROR: Final = (
+    "a workflow with `class` or `subject` cannot be told: tell one that starts it as a sub-workflow"
+)
+
+
+def start_failure_handler(
+    t: Transition, key: Key, time: float, what: str, reason: str, execution_id: str
+) -> None:
+    """Start the workflow that is to be told of trouble with a run. It is no run itself: nobody is told of it."""
+    state, (tenant, name) = t.state, key
+    schedule = SCHEDULES.of(state).get(key)
+    if schedule is None or not schedule.tell:
+        return
+    workflow_id, pin = split_name(schedule.tell)
+    workflow = state.workflows.get(key_of(tenant, workflow_id))
+    if workflow is None:
+        return
+    digest = hashlib.sha256(f"{tenant}/{name}/{time}/{what}/{execution_id}/{state.accepted}".encode())
+    id = f"00{int(t.now * 1000) & 0xFFFFFFFFFFFF:012x}{digest.hexdigest()[:12]}"
+    values = name, time_text(time), what, reason, execution_id or None
+    inputs, routing_key = codec.encode(dict(zip(_FAILURE_HANDLER_INPUTS, values, strict=True))), id
+    if (release := workflow.release_of(pin)) is not None and release.terms.by_key:
+        [routing_key] = compute_keys_or_shared(
+            [ROUTING_KEY_PREFIX + release.terms.by_key], inputs, tenant, ""
+        )
+    draw = draw_of(routing_key)
+    chosen = resolve(workflow, workflow_id, pin, draw)
+    if isinstance(chosen, str):
+        return
+    definition = state.definitions[chosen.version.plan]
+    x = t.accept(
+        id,
+        definition,
+        workflow_id=workflow_id,
+        version=chosen.version.version,
+        context=inputs,
+        priority=5,
+        tags={},
+        tenant=tenant,
+        timeout_s=definition.plan.max_execution_time_s or 0.0,
+    )
+    enrol_in_release(t, x, chosen.label, draw)
+    t.begin(x, definition.program)
+    if not x.status and classification_of(state, tenant, workflow_id, definition.plan) is not None:
+        error = StepError(
+            "workflow_invalid", CLASSIFIED_HANDLER_ERROR, None, retryable=False
+        )  # no key can be made here
+        t.end(x, definition.program, "failed", error)

@@ -1,0 +1,154 @@
+"""A run on its way to the engine: the request that starts it, with its inputs filled in."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import msgspec
+
+from node.api.ids import new_execution_id
+from node.caller import Caller
+from node.coordinator.engine import StartRequest
+from node.coordinator.state.executions.trigger_origin import TriggerOrigin
+from node.errors import RequestInvalid
+from node.features.triggers.definition import ScheduleDefinition
+from node.features.triggers.rows import NAME, RunClaim
+from node.language import codec
+from node.language.v2.expressions.functions import text_of
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.v2.expressions.templates import compile_template
+from node.language.v2.expressions.time_zones import with_offset, zone_of
+from node.values.policy_keys import KEY_CHARS_MAX
+
+WORK_MAX: Final = 100_000
+"""`Scope.work_left` of all inputs of a run: some 0.1 s, on the leader."""
+_encode_claim: Final = msgspec.msgpack.Encoder().encode
+
+
+def format_local_time(moment: float, zone: str) -> str:
+    """As a workflow gets it: on the clocks of the schedule, with their offset, so that it names a day."""
+    at = datetime.fromtimestamp(int(moment), UTC)
+    return at.strftime("%Y-%m-%dT%H:%M:%SZ") if zone == "UTC" else with_offset(at, zone_of(zone)).isoformat()
+
+
+def run_request(
+    tenant: str,
+    name: str,
+    definition: ScheduleDefinition,
+    inputs: bytes,
+    *,
+    time: float,
+    since: float,
+    claim: RunClaim,
+    deadline: float = 0.0,
+    event: Any = None,
+    backfill_id: str = "",
+    most: int = 0,
+    priority: int | None = None,
+    key: str | None = None,
+    by: Caller | None = None,
+    id: str = "",
+) -> StartRequest:
+    """The start of one run. `inputs` are those of the schedule, opened. `most`: of a backfill, which has turns of its
+    own. `id`: of the execution; in another thread than the event loop's it has to be given. Raises RequestInvalid when
+    the inputs cannot be filled in."""
+    since = min(since, time)  # somebody has asked for a run since it was due: nothing is left to cover
+    body = definition.body
+    concurrency = body.concurrency
+    slot = f"{NAME}/{name}"
+    schedule = schedule_variables(name, definition, time, since)
+    if event is not None:
+        schedule["event"] = event
+    starter = TriggerOrigin(
+        NAME,
+        name,
+        time,
+        since,
+        f"{slot}/{backfill_id}" if backfill_id else slot,
+        most or concurrency.max,
+        "queue" if backfill_id else definition.on_full,
+        deadline,
+        backfill_id,
+        by=claim.by,
+    )
+    given = render_inputs(inputs, schedule)
+    return StartRequest(
+        execution_id=id or new_execution_id(),
+        workflow_id=body.workflow,
+        version=body.version,
+        inputs=given,
+        slot=evaluate_concurrency_key(concurrency.key, given, schedule, tenant)
+        if concurrency.key is not None and not backfill_id
+        else None,
+        slot_of=concurrency.key or "",
+        priority=body.priority if priority is None else priority,
+        tags=body.tags,
+        idempotency_key=key,
+        tenant=tenant,
+        by=by or Caller(f"schedule:{name}", tenant, "", "schedule"),
+        starter=starter,
+        claim=_encode_claim(claim),
+    )
+
+
+def schedule_variables(
+    name: str, definition: ScheduleDefinition, time: float, since: float
+) -> dict[str, Any]:
+    """What `schedule` is in the inputs of a run; beside an event."""
+    zone = definition.zone
+    return {"name": name, "time": format_local_time(time, zone), "since": format_local_time(since, zone)}
+
+
+def render_inputs(inputs: bytes, schedule: dict[str, Any]) -> bytes | None:
+    """The inputs with their templates filled in; None: there are none. Raises RequestInvalid."""
+    if not inputs:
+        return None
+    scope = ExpressionScope({"schedule": schedule})
+    scope.work_left = WORK_MAX
+    try:
+        template = compile_template(codec.decode(inputs))  # of a newer version, perhaps
+        if template is None:
+            return inputs
+        return codec.encode(template.fill(scope))
+    except (ExpressionError, codec.CodecError) as error:
+        text = f"the inputs of the schedule cannot be filled in: {error}"
+        if "'event'" in text and "event" not in schedule:
+            text += "; only events and deliveries bring one, also again: `schedules run NAME --delivery ID`"
+        raise RequestInvalid(text) from None
+
+
+def evaluate_concurrency_key(text: str, inputs: bytes | None, schedule: dict[str, Any], tenant: str) -> str:
+    """As keys of policies: of the inputs, and of the event or due time. Raises RequestInvalid."""
+    given = codec.decode(inputs) if inputs is not None else {}
+    scope = ExpressionScope({"inputs": given, "schedule": schedule, "tenant": tenant})
+    scope.work_left = WORK_MAX
+    try:
+        value = compile_expression(text).evaluate(scope)
+    except ExpressionError as error:
+        raise RequestInvalid(f"concurrency.key: {error}") from None
+    key = "" if value is None or isinstance(value, dict | list) else text_of(value)
+    if not 0 < len(key) <= KEY_CHARS_MAX:
+        raise RequestInvalid(f"concurrency.key gives no text of 1 to {KEY_CHARS_MAX} characters")
+    return key
+
+
+def check_input_templates(inputs: bytes) -> None:
+    """Raises ExpressionError for templates that could never be filled in."""
+    template = compile_template(codec.decode(inputs))
+    for expression in template.expressions if template is not None else ():
+        if expression.secrets:
+            raise ExpressionError("secrets are read by steps, not by the inputs of a schedule")
+        for call in expression.calls:
+            if call.name in ("link", "now"):
+                raise ExpressionError(
+                    f"{call.name}() is for steps; schedule.time is the due time", None, expression.text
+                )
+        unknown = sorted(expression.names - {"schedule"}) + sorted(expression.nodes)
+        if unknown:
+            raise ExpressionError(
+                f"there is no {unknown[0]!r} here, only schedule.time, .since, .name and .event",
+                None,
+                expression.text,
+            )

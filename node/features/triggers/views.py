@@ -1,0 +1,196 @@
+"""Schedules and calendars as people are shown them. The leader makes these."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from statistics import median
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from node.authorization.permissions import Permission
+from node.coordinator.leader.security.authorizer import workflow_of
+from node.coordinator.state.cluster.members import PauseInfo
+from node.coordinator.state.state import Execution, Gate
+from node.errors import NotFound
+from node.features.triggers.backlog import backlog_of
+from node.features.triggers.lookups import load_timetable
+from node.features.triggers.message_triggers.rows import paused_of
+from node.features.triggers.message_triggers.views import TriggerView, trigger_view
+from node.features.triggers.planner import Timetable
+from node.features.triggers.recurrence.watermarks import Watermark
+from node.features.triggers.rows import (
+    NAME,
+    SCHEDULE_PROGRESS,
+    CalendarRow,
+    Key,
+    Schedule,
+    ScheduleLogEntry,
+    ScheduleProgress,
+)
+from node.features.triggers.run_lifecycle import SCHEDULES
+from node.features.triggers.time_format import time_text
+from node.values.fields import Plain, Value
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_ETA_RUNS_MAX: Final = 3  # runs of one schedule whose ends are worked out: the oldest
+
+
+class ScheduledTimeView(Struct, frozen=True, array_like=True):
+    """A due time to come."""
+
+    time: float
+    start: float
+    closed: str = ""
+    moved: str = ""
+    note: str = ""
+
+
+class ScheduleView(Struct, frozen=True, array_like=True):
+    """A schedule, and how it stands."""
+
+    name: str
+    definition: Plain
+    inputs: Value | None
+    revision: int
+    changed_at: float
+    changed_by: str
+    next: list[ScheduledTimeView]
+    paused: PauseInfo | None
+    last: ScheduleLogEntry | None
+    skipped: ScheduleLogEntry | None  # the last decision, if it was not a start
+    failures: int
+    running: list[str]  # runs that have begun, oldest first
+    waiting: int  # runs that have not
+    at_risk: str  # why a run may end too late; "" none
+    hook: Value | None = (
+        None  # of its address, for those who may write it: it is all that one needs to start a run
+    )
+    trigger: TriggerView | None = None
+    backlog: int = 0  # The number of waiting runs that a pause has delayed.
+
+
+class CalendarView(Struct, frozen=True, array_like=True):
+    """A calendar, and who goes by it."""
+
+    name: str
+    definition: Plain
+    revision: int
+    changed_at: float
+    changed_by: str
+    schedules: list[str]
+
+
+def get_authorized_schedule(leader: Coordinator, key: Key) -> Schedule:
+    """For whoever asks, who may do with it what he may do with its workflow. Raises NotFound, Forbidden."""
+    schedule = SCHEDULES.of(leader.state).get(key)
+    if schedule is None:
+        raise NotFound(f"there is no schedule {key[1]!r}")
+    try:
+        leader.authorizer.check_workflow(schedule.workflow)
+    except NotFound:
+        raise NotFound(f"there is no schedule {key[1]!r}") from None
+    return schedule
+
+
+def scheduled_time_views(
+    timetable: Timetable, watermark: Watermark, until: float | None = None
+) -> Iterator[ScheduledTimeView]:
+    """Due times behind a mark."""
+    due = timetable.after(watermark)
+    while due is not None and (until is None or due.time <= until):
+        yield ScheduledTimeView(due.time, due.start, due.closed, due.moved, due.note)
+        due = timetable.after(due.mark)
+
+
+def schedule_view(leader: Coordinator, key: Key, count: int, *, is_detailed: bool = True) -> ScheduleView:
+    """One schedule, with so many due times to come. Raises NotFound."""
+    schedule, progress = get_authorized_schedule(leader, key), SCHEDULE_PROGRESS.of(leader.state)[key]
+    try:
+        timetable = load_timetable(leader.state, key, schedule)
+        upcoming = list(islice(scheduled_time_views(timetable, progress.mark), count))
+    except ValueError:  # only a newer version can read it, or newer rules of zones
+        upcoming = []
+    runs = list(leader.state.runs_of(NAME, *key).values())
+    return ScheduleView(
+        key[1],
+        schedule.definition,
+        schedule.inputs or None,
+        schedule.revision,
+        schedule.changed_at,
+        schedule.changed_by,
+        upcoming,
+        paused_of(leader.state, key),
+        progress.last,
+        progress.open,
+        progress.failures,
+        [x.id for x in runs if x.gate == Gate.OPEN][:10],
+        sum(x.gate != Gate.OPEN for x in runs),
+        _deadline_warning(progress, runs, leader.consensus_wall_time())
+        or _eta_warning(leader, runs, upcoming),
+        (schedule.hook or None)
+        if leader.authorizer.may(Permission.WRITE, workflow_of(schedule.workflow))
+        and leader.authorizer.may_start(schedule.workflow)
+        else None,
+        trigger_view(leader, key, is_detailed=is_detailed),
+        sum(x.gate != Gate.OPEN for x in backlog_of(leader.state, key)),
+    )
+
+
+def _deadline_warning(progress: ScheduleProgress, runs: list[Execution], now: float) -> str:
+    """A run whose usual time no longer fits before its deadline."""
+    usual_s = median(progress.took_s) if progress.took_s else 0.0
+    for x in runs:
+        deadline = x.starter.late if x.starter is not None else 0.0
+        if deadline and now > deadline:
+            return f"execution {x.id} should have ended by {time_text(deadline)}"
+        if deadline and (x.started_at or now) + usual_s > deadline:
+            usual = f"runs take {usual_s:.0f} s from their first step"
+            return f"execution {x.id} should end by {time_text(deadline)}, and {usual}"
+    return ""
+
+
+def _eta_warning(leader: Coordinator, runs: list[Execution], upcoming: list[ScheduledTimeView]) -> str:
+    """A run that, by where it stands, may end after its deadline, or will keep the next one from starting."""
+    clock_offset_s = leader.consensus_wall_time() - leader.cluster_clock.now()
+    running = [x for x in runs if x.gate == Gate.OPEN]
+    due = next((each for each in upcoming if not each.closed), None)
+    for x in running[:_ETA_RUNS_MAX]:
+        starter = x.starter
+        if starter is None or not leader.authorizer.may(Permission.READ, workflow_of(x.workflow_id)):
+            continue
+        blocks_next = starter.on_full == "reject" and starter.most == 1 and not starter.batch
+        end = leader.expected_end(x) if starter.late or (blocks_next and due) else None
+        if end is None:
+            continue
+        earliest, latest = end[0] + clock_offset_s, end[1] + clock_offset_s
+        text = f"execution {x.id} is expected to end from {time_text(earliest)} to {time_text(latest)}"
+        if starter.late and latest > starter.late:
+            return f"{text}, and should by {time_text(starter.late)}"
+        if blocks_next and due is not None and earliest > due.start:
+            return f"{text}: the run of {time_text(due.time)} would be skipped"
+    return ""
+
+
+def schedules_by_calendar(leader: Coordinator, tenant: str) -> dict[str, list[str]]:
+    """Which schedules go by each calendar."""
+    schedules = SCHEDULES.of(leader.state)
+    found: dict[str, list[str]] = {}
+    for name in sorted(schedules.names(tenant)):
+        if calendar := schedules[tenant, name].calendar:
+            found.setdefault(calendar, []).append(name)
+    return found
+
+
+def visible_schedules(leader: Coordinator, tenant: str, names: list[str]) -> list[str]:
+    """Those of these schedules that are there for whoever asks."""
+    schedules, sees = SCHEDULES.of(leader.state), leader.authorizer.visibility_filter()
+    return [name for name in names if sees is None or sees(schedules[tenant, name].workflow)]
+
+
+def calendar_view(name: str, row: CalendarRow, users: list[str]) -> CalendarView:
+    """One calendar."""
+    return CalendarView(name, row.definition, row.revision, row.changed_at, row.changed_by, users[:100])

@@ -1,0 +1,181 @@
+"""On the node that leads, migrations go on: a few executions in each entry, with room for others between. Nothing is
+kept here that a new leader could not find in the state."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from itertools import islice
+from typing import Final, Self
+
+from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.commands import Command
+from node.coordinator.state.tables import encode
+from node.errors import ThaiyyalError
+from node.features.workflows.migrations.preparation import MigrationPreparer, pending_executions
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.state import (
+    MIGRATIONS,
+    PROGRESS,
+    RUNNING,
+    ClearMigration,
+    EndMigration,
+    Migration,
+    MigrationItem,
+    MigrationKey,
+    MoveExecutions,
+    migration_held_max,
+    paused_by,
+    progress_of,
+    slice_of,
+    target_of,
+)
+
+log = logging.getLogger(__name__)
+
+BATCH_SIZE_MAX, WORK_MAX = 8, 500
+"""Executions of one entry, and their steps and entries of history: about 1 ms of each replica."""
+PAUSE_FACTOR, PAUSE_S_MAX = 2.0, 0.1
+"""For how many times as long as an entry took others are served then: benchmarks/migrations.py."""
+POLL_INTERVAL_S: Final = 0.05
+"""Between two looks at executions that are held."""
+RETRY_S: Final = 0.5
+
+
+class Migrator(BackgroundService):
+    """Owner of the lines of executions that wait for their turn."""
+
+    skip_on_witness = True
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(node.coordinator)
+
+    def __init__(self, coordinator: Coordinator | None) -> None:
+        """`coordinator`: None on nodes that never lead."""
+        self._coordinator = coordinator
+        self._wake = asyncio.Event()
+        self._queues: dict[MigrationKey, _MigrationQueue] = {}
+        if coordinator is not None:
+            coordinator.leader.timers.listeners[MIGRATIONS.name] = lambda _: self._wake.set()
+            coordinator.leader.on_leadership_change.append(lambda _: self._wake.set())
+            self._wake.set()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            leader = self._coordinator
+            assert leader is not None, "nothing else wakes it"
+            rows = MIGRATIONS.of(leader.state).items() if leader.is_leading else ()
+            self._queues = {
+                key: self._queues.get(key) or _MigrationQueue(leader, key)
+                for key, row in rows
+                if row.status == RUNNING
+            }
+            while leader.is_leading and not self._wake.is_set():
+                ended = next(
+                    (key[:2] for key in PROGRESS.of(leader.state) if not _is_running(leader, key[:2])), None
+                )
+                if ended is not None:  # first: the next migration may hold the same executions
+                    await _propose(leader, ClearMigration(*ended))
+                elif not self._queues:
+                    break
+                elif not any([await self._advance(leader, key) for key in list(self._queues)]):
+                    await asyncio.sleep(POLL_INTERVAL_S)
+
+    async def _advance(self, leader: Coordinator, key: MigrationKey) -> bool:
+        """False: there was nothing to do."""
+        if not _is_running(leader, key):
+            del self._queues[key]
+            return True
+        row, started_at = MIGRATIONS.of(leader.state)[key], leader.clock.monotonic()
+        try:
+            command = await self._queues[key].next_command(row)
+        except Exception:  # it would end one leader after the other
+            log.exception(
+                "a migration cannot go on", extra={"event": "migrations.failed", "migration": row.id}
+            )
+            command = EndMigration(key[0], row.workflow_id, row.id, "an error, which the leader has logged")
+        if command is None:
+            return False
+        await _propose(leader, command)
+        await asyncio.sleep(min(PAUSE_FACTOR * (leader.clock.monotonic() - started_at), PAUSE_S_MAX))
+        return True
+
+
+def _is_running(leader: Coordinator, key: MigrationKey) -> bool:
+    row = MIGRATIONS.of(leader.state).get(key)
+    return row is not None and row.status == RUNNING
+
+
+async def _propose(leader: Coordinator, command: Command) -> None:
+    """The state tells whether it took effect."""
+    try:
+        await leader.propose(command, size=len(encode(command)))
+    except ThaiyyalError:
+        await asyncio.sleep(RETRY_S)
+
+
+class _MigrationQueue:
+    """Of one migration."""
+
+    def __init__(self, leader: Coordinator, key: MigrationKey) -> None:
+        self._leader, self._tenant = leader, key[0]
+        self._waiting: deque[tuple[int, str]] | None = None
+        self._preparer: MigrationPreparer | None = None
+
+    async def next_command(self, row: Migration) -> MoveExecutions | EndMigration | None:
+        leader, tenant = self._leader, self._tenant
+        if row.outcome:
+            return EndMigration(tenant, row.workflow_id, row.id, row.outcome)
+        if self._waiting is None:
+            self._waiting = deque(await pending_executions(leader, tenant, row))
+        after = {at: each.after for at, each in progress_of(leader.state, (tenant, row.id)).items()}
+        paused = paused_by(leader.state, (tenant, row.id))
+        while self._waiting and self._waiting[0][0] <= after.get(slice_of(self._waiting[0][1]), 0):
+            self._waiting.popleft()
+        if not self._waiting and not paused:
+            return EndMigration(tenant, row.workflow_id, row.id, "")
+        target = target_of(leader.state, tenant, row)
+        if target is None:
+            return EndMigration(tenant, row.workflow_id, row.id, f"version {row.to_version} was deleted")
+        if self._preparer is None or self._preparer.target != target:
+            self._preparer = MigrationPreparer(leader, target)
+        capacity = min(migration_held_max - len(paused), BATCH_SIZE_MAX)
+        due = [*self._ready_paused(paused), *islice(self._waiting, capacity)][:BATCH_SIZE_MAX]
+        return await self._build_batch(row, self._preparer, due) if due else None
+
+    def _ready_paused(self, paused: dict[str, float]) -> list[tuple[int, str]]:
+        """Those that it need not, or may not, hold any longer. Number 0: it has ended."""
+        now, found = self._leader.cluster_clock.now(), []
+        for id, until in paused.items():
+            x = self._leader.state.executions.get(id)
+            if x is None or not x.is_migrating:
+                found.append((0, id))
+            elif not x.active or x.ending or until <= now:
+                found.append((x.number, id))
+        return found
+
+    async def _build_batch(
+        self, row: Migration, preparer: MigrationPreparer, due: list[tuple[int, str]]
+    ) -> MoveExecutions:
+        command, work = MoveExecutions(self._tenant, row.id, preparer.target, {}, []), 0
+        for number, id in due:
+            try:
+                found = await preparer.prepare(id)
+            except CannotMigrate as error:
+                command.turns.append(MigrationItem(id, number, refusal=error.finding))
+                continue
+            command.turns.append(MigrationItem(id, number, found and found[2]))
+            if found is not None:
+                x, versions, inputs = found
+                command.bridges[x.plan] = versions.diff
+                work += len(x.journal) + len(versions.new.ids) + len(encode(inputs)) // 100
+                if work >= WORK_MAX:
+                    break
+        return command

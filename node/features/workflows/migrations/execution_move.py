@@ -1,0 +1,317 @@
+"""An execution that fits, and of which nothing runs, becomes one of the new version. Part of `apply`.
+
+First, under the old plan, every wait ends that does not go along. Then whatever has the number of a step, a segment, an
+edge or a body gets the new one; attempts get numbers that none has had, which fences all that is still on its way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from node.coordinator.run.interventions.operator_actions import pause_ready_attempts, resume_paused_attempts
+from node.coordinator.run.lifecycle.limits import admit_waiters
+from node.coordinator.run.releases import canary_counts
+from node.coordinator.run.retries.retry_tracking import input_replaced
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.effects import TimerKey, TimerSet
+from node.coordinator.state.executions.approval_request import ENDED
+from node.coordinator.state.executions.journal import (
+    MIGRATED,
+    EntryKind,
+    JournalEntry,
+    Steps,
+    operation_entry,
+    steps_of,
+)
+from node.coordinator.state.feature_levels import LEVEL_0_23
+from node.coordinator.state.flow_control.slots import workflow_slot_key
+from node.coordinator.state.state import (
+    PHASE_MASK,
+    Attempt,
+    Execution,
+    Gate,
+    InheritedProgress,
+    LoopBody,
+    MigrationState,
+    SavedLoopProgress,
+    Scope,
+    SegmentPhase,
+    Stage,
+    held_bytes,
+    index_all_slots,
+    scopes_of,
+    times_migrated,
+)
+from node.features.workflows.migrations.breakpoints import lift_breakpoints, restore_breakpoints
+from node.features.workflows.migrations.compatibility import MigrationFit
+from node.features.workflows.migrations.inputs import MigratedInputs, with_defaults
+from node.features.workflows.migrations.version_diff import VersionPair
+from node.language.messages import TRY_BITS, try_number_of
+
+
+def pause_for_migration(t: Transition, x: Execution) -> None:
+    """Nothing more of it is handed out."""
+    if not x.is_migrating:
+        t.touch(x)
+        x.is_migrating = True
+        pause_ready_attempts(t, x, t.state.definitions[x.plan].program)
+
+
+def resume_after_migration(t: Transition, x: Execution) -> None:
+    """It goes on, with the version that it has."""
+    if x.is_migrating:
+        t.touch(x)
+        x.is_migrating = False
+        resume_paused_attempts(t, x, t.state.definitions[x.plan].program)
+
+
+def move_execution(
+    t: Transition,
+    x: Execution,
+    versions: VersionPair,
+    fit: MigrationFit,
+    inputs: MigratedInputs,
+    version: int,
+    **history_fields: Any,
+) -> None:
+    """Slots are settled before, and after. `told`: for its history."""
+    assert not x.active, "what runs is not cut off"
+    pause_for_migration(t, x)
+    t.touch(x)
+    t.record_previous(x, is_migration=True)
+    canary_counts.exclude_from_release(t, x)
+    skipped = {versions.old.ids[step] for step in fit.past.settled if step not in fit.past.results}
+    pending = sorted(skipped.difference([versions.new.ids[step] for step in fit.layout.skipped]))
+    version_fields = {"from_version": x.workflow_version, "to_version": version, "_pending": pending or None}
+    x.journal.append(operation_entry(t.now, MIGRATED, **(history_fields | version_fields)))
+    lifted = lift_breakpoints(t, x, versions, fit)
+    _end_waits(t, x, versions, fit)
+    freed = t.state.slots.forget(x.id)
+    t.slots_of.pop(x.id, None)
+    t.fx.timers_cleared += _timers(x)
+    _renumber(x, versions, fit)
+    t.state.definitions[x.plan].references -= 1
+    x.plan, x.workflow_version, x.label = versions.new.program.plan.hash, version, ""
+    t.state.definitions[x.plan].references += 1
+    x.context, x.keys = with_defaults(x.context, inputs.defaults), inputs.keys
+    t.count_bytes(x, held_bytes(x) - x.held)
+    t.fx.timers += _timers(x)
+    _update_references(t, x, versions)
+    index_all_slots(t.state.slots, x, versions.new.program)
+    if not lifted:
+        resume_after_migration(t, x)
+    _continue_execution(t, x, versions, fit, skipped)
+    if lifted:  # before anything is handed out, and before another execution takes their room
+        restore_breakpoints(t, x, versions, lifted)
+        resume_after_migration(t, x)
+    t.settle_slots()
+    for key in sorted(freed):
+        admit_waiters(t, key)
+        t.settle_slots()
+
+
+# ---- under the old plan ----------------------------------------------------------------------------------------
+
+
+def _end_waits(t: Transition, x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
+    program = versions.old.program
+    for segment in sorted(fit.changed):
+        t.discard_loop_progress(x, x, segment)
+        if segment in x.attempts:
+            t.drop_edit(x, x.attempts[segment])
+    for attempt in fit.restarted:
+        child = attempt.name if attempt.stage == Stage.CHILD else None
+        if attempt.stage == Stage.SIGNAL:
+            t.close_approval(x, program, x, attempt, ENDED)
+        _pause_instead(t, x, x, attempt)
+        attempt.expires, attempt.heartbeat = 0.0, None
+        if child is not None:
+            input_replaced(x, program, attempt.segment, ())
+            t.abandon_or_cancel_child(child)
+    for scope, attempt in fit.redriven:
+        if attempt.dead:  # that of a reminder has gone with its question
+            # Even a 422 may be the answer to a changed request under a key that has had its effect.
+            may_have_been_a_write = attempt.generation > 0 or attempt.segment in (scope.doubts or ())
+            keeps_key = bool(program.writes[attempt.segment]) or may_have_been_a_write
+            t.redrive_dead_letter(x, program, scope, attempt, None, keeps_key=keeps_key)
+    for segment in [segment for segment in x.attempts if segment not in fit.segment_map]:
+        t.unpark(x, x, x.attempts.pop(segment), fired=False)
+    for segment, attempt in x.attempts.items():
+        if attempt.stage == Stage.SLOT and versions.new.program.slots[fit.segment_map[segment]] is None:
+            _pause_instead(t, x, x, attempt)  # the limit was that of another step in its task
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            if attempt.stage == Stage.BREAKER:  # the leader looks anew where it goes
+                _pause_instead(t, x, scope, attempt)
+
+
+def _pause_instead(t: Transition, x: Execution, scope: Scope, attempt: Attempt) -> None:
+    t.unpark(x, scope, attempt, fired=False)
+    t.park(x, scope, attempt, Stage.HELD)
+
+
+def _timers(x: Execution) -> Iterator[TimerSet]:
+    for scope in scopes_of(x):
+        for attempt in scope.attempts.values():
+            key = TimerKey(x.id, attempt.segment, scope.path, attempt.number)
+            if attempt.due:
+                yield TimerSet(key, attempt.due, attempt.wall)
+            if attempt.asked is not None and attempt.asked.due:
+                yield TimerSet(key, attempt.asked.due)
+
+
+# ---- from one to the other -------------------------------------------------------------------------------------
+
+
+def _renumber(x: Execution, versions: VersionPair, fit: MigrationFit) -> None:
+    layout, program = fit.layout, versions.new.program
+    x.migrated = MigrationState(times_migrated(x) + 1, tuple(layout.given), fit.unsaved_state_step)
+    fence = x.generation + x.loops_again + x.times_stopped + x.migrated.times
+    renumberer = _Renumberer(versions, fence << TRY_BITS)
+    x.journal = [renumberer.entry(entry) for entry in x.journal]
+    x.outputs = {versions.steps[step]: value for step, value in fit.past.results.items()}
+    x.kept = x.kept and {at: saved for at, saved in x.kept.items() if at in fit.segment_map}
+    x.doubts = x.doubts and {at: end for at, end in x.doubts.items() if at in fit.segment_map}
+    if x.brought:
+        x.brought = _migrate_fork_state(x.brought, versions)
+    renumberer.by_segment(x, fit.segment_map.__getitem__)
+    bodies = [renumberer.body(body) for body in (x.scopes or {}).values()]
+    x.scopes = {(body.body, body.path): body for body in bodies} or None
+    x.closed = x.closed and [
+        replace(approval, segment=versions.segment(approval.segment)) for approval in x.closed
+    ]
+    x.phases, x.joins, x.chosen = layout.phases, layout.joins, layout.chosen or None
+    x.unresolved = sum([phase & PHASE_MASK == SegmentPhase.UNRESOLVED for phase in x.phases])
+    x.unresolved += sum([body.body in program.reminders and len(body.path) == 1 for body in bodies])
+    for segment in x.attempts:
+        x.phases[program.local[segment]] |= SegmentPhase.OPEN
+
+
+def _migrate_fork_state(
+    fork_state: dict[int, InheritedProgress], versions: VersionPair
+) -> dict[int, InheritedProgress]:
+    """Of a fork's root, for the tasks that are the same in both. The results among it are in `Migrated.given`."""
+    old, new, found = versions.old, versions.new, {}
+    for segment, each in fork_state.items():
+        steps = old.program.segments[segment].steps
+        ids = [old.ids[step] for step in steps]
+        if all(id in new.numbers and id not in versions.changed for id in ids):
+            target = new.program.segments[versions.segment(segment)]
+            if not target.scope and [new.ids[step] for step in target.steps] == ids:
+                found[target.index] = replace(each, given=())
+    return found
+
+
+class _Renumberer:
+    """Makes copies: the leader may still have the old ones in its hands, beside the old program."""
+
+    def __init__(self, versions: VersionPair, fence: int) -> None:
+        self._versions, self._fence = versions, fence
+        self._steps: dict[int, Steps] = {}
+
+    def entry(self, entry: JournalEntry) -> JournalEntry:
+        """It gives the same events as before."""
+        steps, new = entry.steps, self._versions.new
+        if steps is None:
+            if entry.segment < 0:
+                return entry
+            if entry.segment not in self._steps:
+                self._steps[entry.segment] = steps_of(entry, self._versions.old.program.plan)
+            steps = self._steps[entry.segment]
+        for _, id in (
+            steps if entry.kind in (EntryKind.WAITING, EntryKind.LOOP, EntryKind.FIRED) else reversed(steps)
+        ):
+            if id in new.numbers:
+                return replace(entry, segment=new.segment_of[new.numbers[id]], steps=steps)
+        return replace(entry, segment=-1, steps=steps)
+
+    def by_segment(self, scope: Scope, map_segment: Callable[[int], int]) -> None:
+        """What the root and bodies both have."""
+        scope.attempts = {
+            map_segment(at): self._attempt(each, map_segment(at)) for at, each in scope.attempts.items()
+        }
+        scope.kept = {
+            map_segment(at): self._saved_loop(saved) for at, saved in (scope.kept or {}).items()
+        } or None
+        scope.doubts = {map_segment(at): end for at, end in (scope.doubts or {}).items()} or None
+
+    def body(self, old: LoopBody) -> LoopBody:
+        """Of a loop that is the same in both."""
+        versions = self._versions
+        before, after, map_segment = versions.old.program, versions.new.program, versions.segment
+        segments = before.bodies[old.body].segments
+        body = replace(
+            old,
+            body=after.scope_of[map_segment(segments[0])],
+            phases=bytearray(len(old.phases)),
+            joins={map_segment(at): left for at, left in old.joins.items()},
+            outputs={versions.steps[step]: value for step, value in old.outputs.items()},
+            chosen=old.chosen and [versions.edges[at] if at >= 0 else ~map_segment(~at) for at in old.chosen],
+        )
+        if old.brought:
+            body.brought = {
+                map_segment(at): replace(each, given=tuple([versions.steps[step] for step in each.given]))
+                for at, each in old.brought.items()
+            }
+        for at in segments:
+            body.phases[after.local[map_segment(at)]] = old.phases[before.local[at]]
+        self.by_segment(body, map_segment)
+        return body
+
+    def _attempt(self, old: Attempt, segment: int) -> Attempt:
+        return replace(
+            old,
+            segment=segment,
+            number=self._fence + try_number_of(old.number),
+            asked=old.asked and replace(old.asked, segment=segment),
+            loop=old.loop and replace(old.loop, begun=self._started_bodies(old.loop.begun)),
+        )
+
+    def _saved_loop(self, old: SavedLoopProgress) -> SavedLoopProgress:
+        return replace(old, begun=self._started_bodies(old.begun))
+
+    def _started_bodies(self, old: dict[int, LoopBody] | None) -> dict[int, LoopBody] | None:
+        return old and {index: self.body(body) for index, body in old.items()}
+
+
+# ---- under the new plan ----------------------------------------------------------------------------------------
+
+
+def _update_references(t: Transition, x: Execution, versions: VersionPair) -> None:
+    """Children and dead letters point at its attempts."""
+    dead_letters = t.state.deadletters
+    for scope in scopes_of(x):
+        for at, attempt in scope.attempts.items():
+            if attempt.stage == Stage.CHILD:
+                child = t.state.executions.get(attempt.name or "")
+                if child is not None and child.parent is not None:  # Otherwise it is about to be continued.
+                    t.touch(child)
+                    child.parent = replace(child.parent, segment=at, attempt=attempt.number)
+            elif attempt.dead:
+                dead_letter, queue = dead_letters.letters[attempt.dead], versions.new.program.queues[at]
+                # From feature level 20 on, the letter still names the version in which the step failed.
+                version = dead_letter.workflow_version if t.state.level >= LEVEL_0_23 else x.workflow_version
+                dead_letters.renew(replace(dead_letter, segment=at, queue=queue, workflow_version=version))
+
+
+def _continue_execution(
+    t: Transition, x: Execution, versions: VersionPair, fit: MigrationFit, skipped_before: set[str]
+) -> None:
+    new, program = versions.new, versions.new.program
+    steps = tuple(
+        [(at, new.ids[at]) for at in sorted(fit.layout.skipped) if new.ids[at] not in skipped_before]
+    )
+    if steps:
+        x.journal.append(JournalEntry(EntryKind.SKIPPED, t.now, new.segment_of[steps[-1][0]], steps=steps))
+    if x.unresolved == 0:
+        t.leave_gate(x)
+        t.finish(x, "completed")
+    elif x.gate == Gate.OPEN:
+        for segment in fit.layout.ready:
+            if segment not in x.attempts:
+                t.open_segment(x, program, x, segment)
+    elif x.gate == Gate.SLOT and workflow_slot_key(x, program) is None:
+        t.admit_with_slot(x, program)

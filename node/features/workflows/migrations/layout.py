@@ -1,0 +1,189 @@
+"""The run rule, played through for the root of an execution under another plan: from the results that it has, which
+segments are done or skipped, which may run, which wait for others. Pure; it changes nothing.
+
+Results count by step, since two versions put their steps into segments in different ways. At language level 2 what was
+skipped is decided anew. At level 1 the order of the steps is their meaning: nothing is put in before what has run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from node.coordinator.state.state import LIVE, PHASE_MASK, Execution, SegmentPhase
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.version_diff import StepSources, VersionPair
+from node.language import codec
+from node.language.graph import is_satisfied
+from node.language.messages import SegmentPlan
+from node.language.v2.plan import ERROR_PORT
+from node.language.v2.steps.control import caught_error
+from node.values.encrypted_format import is_opaque
+
+
+class SettledSteps:
+    """What the root of an execution has behind it, by the numbers of its own plan. What a task has computed before it
+    failed is no result: every further attempt computes it anew."""
+
+    def __init__(self, x: Execution, versions: VersionPair) -> None:
+        self._x, self._old = x, versions.old
+        self._chosen = frozenset(x.chosen or ())
+        self.settled = set(x.migrated.given if x.migrated is not None else ())
+        self.settled.update(*[each.given for each in (x.brought or {}).values()])
+        for segment in versions.old.root:
+            if x.phases[versions.old.program.local[segment.index]] & PHASE_MASK in (
+                SegmentPhase.DONE,
+                SegmentPhase.SKIPPED,
+            ):
+                self.settled.update(segment.steps)
+        self.results = {step: value for step, value in x.outputs.items() if step in self.settled}
+
+    def has_failed(self, step: int) -> bool:
+        """Is its result a failure that was handled?"""
+        segment = self._old.program.segments[self._old.segment_of[step]]
+        if step != segment.steps[-1] or not segment.error_edges:
+            return False
+        if ~segment.index in self._chosen:
+            return True
+        value: Any = self._read(step) if b"failed_step" in self.results[step] else None
+        return caught_error(value) is not None and value["failed_step"] == self._old.ids[step]
+
+    def takes_port(self, step: int, port: str | None) -> bool:
+        """Does a step that went well go on by this port? Raises DoesNotFit where only a runner could tell."""
+        if port is None or port == ERROR_PORT:
+            return port is None
+        old = self._old
+        steps = old.program.segments[old.segment_of[step]].steps
+        if step == steps[-1]:
+            for edge in old.program.edges_out[old.segment_of[step]]:
+                if old.ports.of_edges.get(edge.number) == port:
+                    return edge.number in self._chosen
+        if not is_opaque(self.results[step]):
+            return is_satisfied(port, self._read(step))
+        if step != steps[-1] and (following := steps[steps.index(step) + 1]) in self.settled:
+            ports = old.ports.inside.get(following, [])
+            if port in ports and (len(ports) == 1 or following not in self.results):
+                return following in self.results
+        raise CannotMigrate("port_unknown", old.ids[step], port)
+
+    def active_sources(self, sources: StepSources) -> list[str]:
+        """Those of these that give a step its input."""
+        steps = [(self._old.numbers.get(id, -1), port) for id, port in sources]
+        return [
+            self._old.ids[step]
+            for step, port in steps
+            if step in self.results
+            and (port == ERROR_PORT if self.has_failed(step) else self.takes_port(step, port))
+        ]
+
+    def _read(self, step: int) -> Any:
+        try:
+            return codec.decode(self.results[step])
+        except codec.CodecError:
+            return None
+
+
+class MigrationLayout:
+    """All in the numbers of the new plan. Making it raises DoesNotFit.
+
+    `begun`: steps without a result that have begun, each with those that share its task.
+    """
+
+    def __init__(
+        self, versions: VersionPair, past: SettledSteps, started: Mapping[int, Collection[int]]
+    ) -> None:
+        self._new, self._past, self._started = versions.new, past, started
+        self._done = {versions.steps[step]: step for step in past.results}
+        program = versions.new.program
+        self.phases = bytearray(program.scope_size[0])
+        self.joins: dict[int, int] = {}
+        self.chosen: list[int] = []
+        self.ready: list[int] = []
+        """Segments that may run."""
+        self.given: list[int] = []
+        """See `Migrated`."""
+        self.skipped: set[int] = set()
+        """Steps."""
+        self._waits_for: dict[int, int] = {}  # segment -> a step before it that is still to run
+        if program.level == 1:
+            last = max([*self._done, *started], default=-1)
+            settled = {versions.steps[step] for step in past.settled if step in versions.steps}
+            self.skipped = {step for step in settled if step < last and step not in self._done}
+        for segment in versions.new.root:  # each comes behind those that it waits for
+            self._place(segment)
+
+    def _place(self, segment: SegmentPlan) -> None:
+        program, at = self._new.program, segment.index
+        before = self._waits_for.get(at)
+        remaining = segment.steps if before is not None else self._remaining_steps(segment)
+        if before is None:
+            self.joins.pop(at, None)
+        if not remaining:
+            has_results = any(step in self._done for step in segment.steps)
+            self.phases[program.local[at]] |= (
+                SegmentPhase.DONE if has_results or program.level == 1 else SegmentPhase.SKIPPED
+            )
+            self._follow_edges(segment)
+            return
+        self._check_order(remaining, before)
+        if before is None:
+            self.ready.append(at)
+            self.given += [step for step in segment.steps if step in self._done]
+        for edge in program.edges_out[at]:
+            self._waits_for.setdefault(edge.target, remaining[0] if before is None else before)
+
+    def _remaining_steps(self, segment: SegmentPlan) -> tuple[int, ...]:
+        """Of a segment that waits for no other: its steps from the first one that is to run."""
+        for position, step in enumerate(segment.steps):
+            if step in self._done:
+                is_handled = step == segment.steps[-1] and segment.error_edges
+                if not is_handled and self._past.has_failed(self._done[step]):
+                    raise CannotMigrate("failure_unhandled", self._new.ids[step])
+            elif self._is_reached(segment, position):
+                return segment.steps[position:]
+            elif step in self._started:
+                raise CannotMigrate("not_reached", self._new.ids[step])
+            else:
+                self.skipped.add(step)
+        return ()
+
+    def _is_reached(self, segment: SegmentPlan, position: int) -> bool:
+        program, step = self._new.program, segment.steps[position]
+        if program.level == 1:
+            return step not in self.skipped
+        if position == 0:
+            return (
+                bool(self.phases[program.local[segment.index]] & LIVE) or not program.flow_in[segment.index]
+            )
+        source = self._done.get(segment.steps[position - 1])
+        ports = self._new.ports.inside.get(step, [None])
+        return source is not None and any(self._past.takes_port(source, port) for port in ports)
+
+    def _check_order(self, remaining: tuple[int, ...], before: int | None) -> None:
+        for position, step in enumerate(remaining):
+            if step in self._done or step in self._started:
+                earlier = (each for each in remaining[:position] if each not in self._started.get(step, ()))
+                new = next(earlier, None) if before is None else before
+                if new is not None:
+                    raise CannotMigrate("step_before", self._new.ids[step], self._new.ids[new])
+
+    def _follow_edges(self, segment: SegmentPlan) -> None:
+        program, ports = self._new.program, self._new.ports.of_edges
+        source = self._done.get(segment.steps[-1])
+        has_failed = source is not None and self._past.has_failed(source)
+        if has_failed:
+            self.chosen.append(~segment.index)
+        for edge in program.edges_out[segment.index]:
+            self.joins[edge.target] = self.joins.get(edge.target, program.in_degree[edge.target]) - 1
+            if source is None:
+                is_live = program.level == 1
+            elif has_failed:
+                is_live = edge.number in segment.error_edges
+            else:
+                is_live = edge.live_by_default or self._past.takes_port(
+                    source, ports.get(edge.number, ERROR_PORT)
+                )
+            if is_live and edge.flow:
+                self.phases[program.local[edge.target]] |= LIVE
+                if has_failed or not edge.live_by_default:
+                    self.chosen.append(edge.number)

@@ -1,0 +1,95 @@
+"""What only the leader does for a migration: it finds the executions, and compiles."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from node.coordinator.definition_cache import CompiledDefinition
+from node.coordinator.state.state import Execution, StoredDefinition
+from node.errors import ThaiyyalError
+from node.features.workflows.migrations.inputs import MigratedInputs, migrate_inputs
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.state import Migration
+from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair, diff_plans
+from node.language.messages import ControlPlan
+from node.values.input_binding import InputBinder
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_SCAN_CHUNK: Final = 2000  # executions in one turn of the loop: under 1 ms
+
+
+async def pending_executions(leader: Coordinator, tenant: str, migration: Migration) -> list[tuple[int, str]]:
+    """(number, id) of those that it is about, and that have not moved, oldest first."""
+    ids = list(leader.state.executions if migration.executions is None else migration.executions)
+    found: list[tuple[int, str]] = []
+    for first in range(0, len(ids), _SCAN_CHUNK):
+        found += [
+            (x.number, x.id)
+            for x in map(leader.state.executions.get, ids[first : first + _SCAN_CHUNK])
+            if x is not None
+            and belongs_to_workflow(x, tenant, migration.workflow_id)
+            and x.number <= migration.up_to
+            and x.workflow_version != migration.to_version
+            and migration.from_version in (None, x.workflow_version)
+        ]
+        await asyncio.sleep(0)
+    return sorted(found)
+
+
+def belongs_to_workflow(x: Execution, tenant: str, workflow_id: str) -> bool:
+    """Of a registered workflow; not sent along under its name."""
+    return x.workflow_id == workflow_id and x.tenant == tenant and bool(x.workflow_version)
+
+
+class _CompiledPair(NamedTuple):
+    versions: VersionPair
+    old: InputBinder | None
+    new: InputBinder | None
+
+
+class MigrationPreparer:
+    """To one plan, from each that executions have."""
+
+    def __init__(self, leader: Coordinator, target: bytes) -> None:
+        self._leader = leader
+        self.target = target
+        self._new = leader.state.definitions[target]
+        self._known: dict[bytes, _CompiledPair | str] = {}
+
+    async def prepare(self, id: str) -> tuple[Execution, VersionPair, MigratedInputs] | None:
+        """None: it has ended. Raises DoesNotFit."""
+        while (x := self._leader.state.executions.get(id)) is not None:
+            pair = self._known.get(plan := x.plan)
+            if isinstance(pair, str):
+                raise CannotMigrate("not_compiled", "", pair)
+            if pair is not None:
+                return x, pair.versions, migrate_inputs(x, *pair)
+            self._known[plan] = await self._compile_pair(self._leader.state.definitions[plan])
+        return None
+
+    async def _compile_pair(self, definition: StoredDefinition) -> _CompiledPair | str:
+        both = (definition, self._new)
+        try:
+            old, new = [
+                await self._leader._definitions.compiled(each.payload, each.plan.hash) for each in both
+            ]
+        except ThaiyyalError as error:
+            return error.message
+        for compiled, stored in zip((old, new), both, strict=True):
+            if _numbering(compiled.control) != _numbering(stored.plan):
+                return "its step types are others than those of the node that registered it"
+        diff = await asyncio.to_thread(_diff, old, new)
+        return _CompiledPair(VersionPair(definition.program, self._new.program, diff), old.bind, new.bind)
+
+
+def _numbering(plan: ControlPlan) -> object:
+    return plan.step_ids, [segment.steps for segment in plan.segments], plan.edges
+
+
+def _diff(old: CompiledDefinition, new: CompiledDefinition) -> MigrationDiff:
+    assert old.full_plan is not None, "the language's compiler gives it"
+    assert new.full_plan is not None
+    return diff_plans(old.full_plan(), new.full_plan())

@@ -1,0 +1,212 @@
+"""What is asked about migrations, and what begins and stops one."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.cluster.rpc.queries import Mutation, Query
+from node.errors import Conflict, NotFound, RequestInvalid
+from node.features.workflows.migrations.compatibility import MigrationFit
+from node.features.workflows.migrations.inputs import check_defaults_visible
+from node.features.workflows.migrations.preparation import (
+    MigrationPreparer,
+    belongs_to_workflow,
+    pending_executions,
+)
+from node.features.workflows.migrations.reasons import CannotMigrate
+from node.features.workflows.migrations.state import (
+    DRY_RUN,
+    MIGRATIONS,
+    CreateMigration,
+    EndMigration,
+    Migration,
+    MigrationCounts,
+    count_finding,
+    paused_by,
+    total_counts,
+)
+from node.tenants import key_of, own_tenant
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+_YIELD_INTERVAL_S: Final = 0.001
+"""A dry run lets others run after so long."""
+
+
+class MigrationRequest(Struct, frozen=True, array_like=True):
+    """See `MigrationBody`. `to` None: the label `live`."""
+
+    workflow_id: str
+    to: int | str | None
+    from_version: int | None = None
+    executions: list[str] | None = None
+    resend_unknown: bool = False
+    wait_s: float = 600.0
+    reason: str = ""
+
+
+class MigrationView(Struct, frozen=True, array_like=True):
+    """The row, without its list of executions, and how far it is."""
+
+    row: Migration
+    counted: MigrationCounts
+    held: int
+
+
+class DryRunMigration(Query[MigrationView], frozen=True, tag=1):
+    """A dry run. Raises as StartMigration."""
+
+    method = "engine.migrations"
+    asked_by = "any node"
+    wanted: MigrationRequest
+
+    async def execute(self, leader: Coordinator) -> MigrationView:
+        row, target = await _plan_migration(leader, "", self.wanted)
+        preparer, paused, yielded_at = MigrationPreparer(leader, target), 0, leader.clock.monotonic()
+        counts = MigrationCounts()
+        for _, id in await pending_executions(leader, own_tenant(), row):
+            if leader.clock.monotonic() - yielded_at > _YIELD_INTERVAL_S:
+                await asyncio.sleep(0)
+                yielded_at = leader.clock.monotonic()
+            try:
+                if (found := await preparer.prepare(id)) is None:
+                    continue
+                x, versions, inputs = found
+                fit = MigrationFit(
+                    leader.state, x, versions, resend_unknown=row.resend_unknown, runs=leader._is_running
+                )
+                check_defaults_visible(x, inputs)
+            except CannotMigrate as error:
+                count_finding(counts.refusals, error.finding, id)
+                continue
+            counts.moved += 1
+            paused += x.active > 0
+            for effect in fit.effects:
+                count_finding(counts.effects, effect, id)
+        return MigrationView(
+            replace(row, status=DRY_RUN, total=counts.moved + counts.refused, executions=None),
+            counts,
+            paused,
+        )
+
+
+class ListMigrations(Query[list[MigrationView]], frozen=True, tag=2):
+    """Of a workflow, newest first."""
+
+    method = "engine.migrations"
+    asked_by = "any node"
+    workflow_id: str
+
+    async def execute(self, leader: Coordinator) -> list[MigrationView]:
+        leader.authorizer.check_workflow(self.workflow_id)
+        own = (own_tenant(), self.workflow_id)
+        rows = [row for key, row in MIGRATIONS.of(leader.state).items() if (key[0], row.workflow_id) == own]
+        if not rows and key_of(*own) not in leader.state.workflows:
+            raise NotFound(f"no workflow {self.workflow_id!r} is registered")
+        return [_view(leader, row) for row in sorted(rows, key=lambda row: -row.started_at)]
+
+
+class GetMigration(Query[MigrationView], frozen=True, tag=3):
+    """Raises NotFound."""
+
+    method = "engine.migrations"
+    asked_by = "any node"
+    workflow_id: str
+    id: str
+
+    async def execute(self, leader: Coordinator) -> MigrationView:
+        return _get_view(leader, self.workflow_id, self.id)
+
+
+class StartMigration(Mutation[MigrationView], frozen=True, tag=320):
+    """Of the executions that are live now. Raises NotFound, Conflict, RequestInvalid, Overloaded."""
+
+    asked_by = "any node"
+    id: str
+    wanted: MigrationRequest
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> MigrationView:
+        await leader.read_barrier()
+        if (own_tenant(), self.id) not in MIGRATIONS.of(leader.state):
+            row, _ = await _plan_migration(leader, self.id, self.wanted)
+            row = replace(row, total=len(await pending_executions(leader, own_tenant(), row)))
+            size = len(row.reason) + sum(map(len, row.executions or ()))
+            await leader.propose(CreateMigration(own_tenant(), row), size=size)
+        return _get_view(leader, self.wanted.workflow_id, self.id)
+
+
+class StopMigration(Mutation[MigrationView], frozen=True, tag=321):
+    """One that has ended stays as it is. Raises NotFound."""
+
+    asked_by = "any node"
+    workflow_id: str
+    id: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> MigrationView:
+        _get_view(leader, self.workflow_id, self.id)
+        outcome = f"{leader.caller_names('')[0]} has stopped it"
+        await leader.propose(EndMigration(own_tenant(), self.workflow_id, self.id, outcome))
+        return _get_view(leader, self.workflow_id, self.id)
+
+
+def _view(leader: Coordinator, row: Migration) -> MigrationView:
+    state, key, brief = leader.state, (own_tenant(), row.id), replace(row, executions=None, counted=None)
+    if row.counted is not None:
+        return MigrationView(brief, row.counted, 0)
+    return MigrationView(brief, total_counts(state, key), len(paused_by(state, key)))
+
+
+def _get_view(leader: Coordinator, workflow_id: str, id: str) -> MigrationView:
+    leader.authorizer.check_workflow(workflow_id)
+    row = MIGRATIONS.of(leader.state).get((own_tenant(), id))
+    if row is None or row.workflow_id != workflow_id:
+        raise NotFound(f"workflow {workflow_id!r} has no migration {id[:100]!r}")
+    return _view(leader, row)
+
+
+async def _check_listed_executions(leader: Coordinator, request: MigrationRequest) -> None:
+    """One that has ended is no mistake: it may have moved and completed since the list was made."""
+    for id in request.executions or ():
+        with suppress(NotFound):
+            if belongs_to_workflow((await leader.live_or_ended(id))[0], own_tenant(), request.workflow_id):
+                continue
+        raise NotFound(f"workflow {request.workflow_id!r} has no execution {id!r}")
+
+
+async def _plan_migration(leader: Coordinator, id: str, request: MigrationRequest) -> tuple[Migration, bytes]:
+    """The row, and the plan that it leads to."""
+    tenant, name = own_tenant(), request.workflow_id
+    leader.authorizer.check_workflow(name)
+    leader.authorizer.check_intervention(name)
+    leader.check_level(CreateMigration.feature_level)
+    await _check_listed_executions(leader, request)
+    state = leader.state
+    version = leader._version(tenant, name, request.to)
+    workflow = state.workflows[key_of(tenant, name)]
+    if len(sides := workflow.versions_for(request.to)) != 1:
+        points = f"versions {sides[0].version} and {sides[1].version}" if sides else "no version"
+        raise Conflict(f"{name}@{request.to or 'live'} points to {points}: name the version by its number")
+    if request.from_version == version.version:
+        raise RequestInvalid(f"`from` and `to` are both version {version.version}")
+    if request.from_version is not None and request.from_version > workflow.versions[-1].version:
+        leader._version(tenant, name, request.from_version)  # a lower one may be deleted, and still run
+    row = Migration(
+        id=id,
+        workflow_id=name,
+        from_version=request.from_version,
+        to_version=version.version,
+        executions=request.executions and sorted(set(request.executions)),
+        resend_unknown=request.resend_unknown,
+        wait_s=request.wait_s,
+        by=leader.caller_names("")[0],
+        reason=request.reason,
+        up_to=state.accepted,
+        started_at=leader.cluster_clock.now(),
+    )
+    return row, version.plan

@@ -1,0 +1,327 @@
+"""A migration is a row of its tenant: which executions go where. How far it is, and which of them it holds, is a row
+in each slice. Whoever leads goes on with it, and lets go of those when it has ended (background.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+from zlib import crc32
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.coordinator.run.interventions.operation_rules import remember_operation
+from node.coordinator.run.transition import Transition
+from node.coordinator.state.commands import AuditDescription, Command, InternalCommand
+from node.coordinator.state.effects import ROW_TIMER, TimerKey, TimerSet
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.resources.releases import SLICES
+from node.coordinator.state.state import Execution, Stage, State, scopes_of
+from node.coordinator.state.tables import Rows, Table
+from node.features.workflows.migrations.compatibility import MigrationFit
+from node.features.workflows.migrations.execution_move import (
+    move_execution,
+    pause_for_migration,
+    resume_after_migration,
+)
+from node.features.workflows.migrations.inputs import MigratedInputs, check_defaults_visible
+from node.features.workflows.migrations.reasons import CannotMigrate, MigrationFinding
+from node.features.workflows.migrations.version_diff import MigrationDiff, VersionPair
+from node.tenants import key_of
+
+migration_held_max: Final = 100
+"""Executions that a migration holds at once; the others run on until it is their turn."""
+migrations_running_max: Final = 10
+"""Of a tenant, and one for a workflow; more are refused."""
+migrations_kept_max: Final = 100
+"""Of a tenant; the oldest that has ended is forgotten."""
+migration_groups_max: Final = 100
+"""Reasons that a migration counts apart; further ones are counted together."""
+SAMPLE_SIZE: Final = 5
+RUNNING, COMPLETED, STOPPED, DRY_RUN = "running", "completed", "stopped", "dry_run"
+MigrationKey = tuple[str, str]  # (tenant, id)
+
+
+class MigrationFindingGroup(Struct, array_like=True):
+    """Executions of which the same is to be said, and the first of them by id."""
+
+    finding: MigrationFinding
+    count: int
+    executions: list[str]
+
+
+class MigrationCounts(Struct, array_like=True):
+    """What has become of executions that had their turn."""
+
+    moved: int = 0
+    ended: int = 0
+    refusals: list[MigrationFindingGroup] = []
+    effects: list[MigrationFindingGroup] = []
+
+    @property
+    def refused(self) -> int:
+        return sum([group.count for group in self.refusals])
+
+
+class MigrationProgress(Struct, array_like=True):
+    """Of a migration among the executions of one slice, to which it belongs. They are taken in the order of their
+    numbers: those above `after` have not had their turn."""
+
+    counted: MigrationCounts
+    after: int = 0
+    held: dict[str, float] = {}  # execution -> until when
+
+
+class Migration(Struct, array_like=True, kw_only=True, frozen=True):
+    """Of executions with numbers `up_to` that one. It belongs to the tenant."""
+
+    id: str
+    workflow_id: str
+    from_version: int | None
+    to_version: int
+    executions: list[str] | None  # None: all of that version
+    resend_unknown: bool
+    wait_s: float
+    by: str
+    reason: str
+    up_to: int
+    total: int = 0
+    status: str = RUNNING
+    started_at: float = 0.0
+    ended_at: float = 0.0
+    outcome: str = ""  # while it runs: why the leader is to end it
+    counted: MigrationCounts | None = None  # of all slices, once it has ended
+
+
+class MigrationRows(Rows[MigrationKey, Migration]):
+    """Of all tenants."""
+
+    __slots__ = ()
+
+    def reset_after_recovery(self) -> None:
+        """Its dead letters may have run since the copy was made, or somebody may have stopped it."""
+        for key in sorted([key for key, row in self.items() if row.status == RUNNING]):
+            self[key] = replace(self[key], outcome="the cluster was restored or recovered: migrate again")
+
+
+MIGRATIONS: Final = Table(
+    "migrations", "tenant TEXT, id TEXT, row BLOB", MigrationRows, home="tenant", is_big=True
+)
+PROGRESS: Final = Table(
+    "migration_progress",
+    "tenant TEXT, id TEXT, slice INTEGER, row BLOB",
+    Rows[tuple[str, str, int], MigrationProgress],
+    home="slice",
+    is_big=True,
+)
+
+
+def slice_of(execution_id: str) -> int:
+    """As for the counts of a release."""
+    return crc32(execution_id.encode()) % SLICES
+
+
+def progress_of(state: State, key: MigrationKey) -> dict[int, MigrationProgress]:
+    """By slice, of those in which it has begun."""
+    rows = PROGRESS.of(state)
+    return {at: rows[*key, at] for at in range(SLICES) if (*key, at) in rows}
+
+
+def paused_by(state: State, key: MigrationKey) -> dict[str, float]:
+    """Execution -> until when."""
+    return {id: until for each in progress_of(state, key).values() for id, until in each.held.items()}
+
+
+def total_counts(state: State, key: MigrationKey) -> MigrationCounts:
+    """The sum of all slices, of a migration that runs."""
+    total = MigrationCounts()
+    for each in progress_of(state, key).values():
+        total.moved += each.counted.moved
+        total.ended += each.counted.ended
+        for groups, more in ((total.refusals, each.counted.refusals), (total.effects, each.counted.effects)):
+            for group in more:
+                _add(groups, group.finding, group.count, group.executions)
+    return total
+
+
+def count_finding(groups: list[MigrationFindingGroup], finding: MigrationFinding, execution_id: str) -> None:
+    """One more."""
+    _add(groups, finding, 1, [execution_id])
+
+
+def _add(
+    groups: list[MigrationFindingGroup], finding: MigrationFinding, more: int, executions: Iterable[str]
+) -> None:
+    if len(groups) >= migration_groups_max - 1 and all(group.finding != finding for group in groups):
+        finding = MigrationFinding("others")
+    group = next((group for group in groups if group.finding == finding), None)
+    if group is None:
+        groups.append(group := MigrationFindingGroup(finding, 0, []))
+    group.count += more
+    group.executions = sorted({*group.executions, *executions})[:SAMPLE_SIZE]
+
+
+def target_of(state: State, tenant: str, migration: Migration) -> bytes | None:
+    """The plan that it leads to; None: the version is gone."""
+    workflow = state.workflows.get(key_of(tenant, migration.workflow_id))
+    version = workflow.find_version(migration.to_version) if workflow is not None else None
+    return version.plan if version is not None else None
+
+
+class CreateMigration(Command, frozen=True, tag=320):
+    """A repetition under the same id changes nothing."""
+
+    feature_level = 10
+    tenant: str
+    migration: Migration
+
+    def apply(self, t: Transition) -> None:
+        rows, new = MIGRATIONS.of(t.state), self.migration
+        if (self.tenant, new.id) in rows:
+            return
+        own = [row for (tenant, _), row in rows.items() if tenant == self.tenant]
+        running = {row.workflow_id: row.id for row in own if row.status == RUNNING}
+        if new.workflow_id in running:
+            text = f"migration {running[new.workflow_id]} of {new.workflow_id} runs: wait for it, or stop it"
+            raise Refusal("conflict", text)
+        if len(running) >= migrations_running_max:
+            raise Refusal("overloaded", f"{len(running)} migrations run", "migrations_running_max")
+        if len(own) >= migrations_kept_max:
+            del rows[self.tenant, min([(row.ended_at, row.id) for row in own if row.status != RUNNING])[1]]
+        rows[self.tenant, new.id] = replace(new, started_at=t.now)
+        t.fx.timers.append(TimerSet(TimerKey(f"{MIGRATIONS.name}/", ROW_TIMER, (), 0), t.now))
+
+    def audit_description(self) -> AuditDescription:
+        row = self.migration
+        source = "" if row.from_version is None else f" from version {row.from_version}"
+        summary = f"{row.id}: {row.total} executions{source} to version {row.to_version}"
+        return AuditDescription(
+            "startMigration", row.workflow_id, summary + ", resend_unknown" * row.resend_unknown
+        )
+
+
+class EndMigration(Command, frozen=True, tag=321):
+    """What has moved stays where it is, and nothing more moves. `outcome` "": all had their turn."""
+
+    feature_level = 10
+    tenant: str
+    workflow_id: str
+    id: str
+    outcome: str
+
+    def apply(self, t: Transition) -> None:
+        rows = MIGRATIONS.of(t.state)
+        row = rows.get((self.tenant, self.id))
+        if row is None or row.status != RUNNING:
+            return
+        counts = total_counts(t.state, (self.tenant, self.id))
+        if not self.outcome:
+            counts.ended = max(row.total - counts.moved - counts.refused, 0)
+        rows[self.tenant, self.id] = replace(
+            row,
+            status=STOPPED if self.outcome else COMPLETED,
+            outcome=self.outcome,
+            ended_at=t.now,
+            counted=counts,
+            executions=None,
+        )
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("stopMigration", self.workflow_id, self.id)
+
+
+class ClearMigration(InternalCommand, frozen=True, tag=323):
+    """Slices forget a migration that has ended; what it holds goes on as it is."""
+
+    feature_level = 10
+    tenant: str
+    id: str
+
+    def apply(self, t: Transition) -> None:
+        for at, progress in progress_of(t.state, (self.tenant, self.id)).items():
+            del PROGRESS.of(t.state)[self.tenant, self.id, at]
+            for id in progress.held:
+                if id in t.state.executions:
+                    resume_after_migration(t, t.state.executions[id])
+
+
+class MigrationItem(Struct, frozen=True, array_like=True):
+    """Of one execution. `refusal`: what the leader has against it."""
+
+    id: str
+    number: int
+    given: MigratedInputs | None = None
+    refusal: MigrationFinding | None = None
+
+
+class MoveExecutions(InternalCommand, frozen=True, tag=322):
+    """Each moves, is refused, or is held until what runs has ended. A repetition changes nothing."""
+
+    feature_level = 10
+    tenant: str
+    id: str
+    target: bytes
+    bridges: dict[bytes, MigrationDiff]  # by the plan that they lead from
+    turns: list[MigrationItem]
+
+    def apply(self, t: Transition) -> None:
+        state, rows = t.state, PROGRESS.of(t.state)
+        row = MIGRATIONS.of(state).get((self.tenant, self.id))
+        if row is None or row.status != RUNNING or target_of(state, self.tenant, row) != self.target:
+            return
+        versions = {
+            plan: VersionPair(state.definitions[plan].program, state.definitions[self.target].program, diff)
+            for plan, diff in self.bridges.items()
+            if plan in state.definitions
+        }
+        for item in self.turns:
+            key = self.tenant, self.id, slice_of(item.id)
+            progress = rows[key] = rows.get(key) or MigrationProgress(MigrationCounts())
+            if item.id not in progress.held:
+                if item.number <= progress.after:
+                    continue
+                progress.after = item.number
+            until = progress.held.pop(item.id, t.now + row.wait_s)
+            t.settle_slots()
+            x = state.executions.get(item.id)
+            if x is None or x.number != item.number:
+                progress.counted.ended += 1
+                continue
+            inputs = item.given or MigratedInputs()
+            refusal = item.refusal or _migrate_one(t, row, progress, x, versions[x.plan], inputs, until)
+            if refusal is not None:
+                count_finding(progress.counted.refusals, refusal, x.id)
+                resume_after_migration(t, x)
+
+
+def _migrate_one(
+    t: Transition,
+    row: Migration,
+    progress: MigrationProgress,
+    x: Execution,
+    versions: VersionPair,
+    inputs: MigratedInputs,
+    until: float,
+) -> MigrationFinding | None:
+    try:
+        fit = MigrationFit(t.state, x, versions, resend_unknown=row.resend_unknown)
+        check_defaults_visible(x, inputs)
+    except CannotMigrate as error:
+        return error.finding
+    if not x.active:
+        move_execution(
+            t, x, versions, fit, inputs, row.to_version, migration=row.id, by=row.by, reason=row.reason
+        )
+        remember_operation(x, row.id)  # a call about it that waits for an agreement is void
+        progress.counted.moved += 1
+        for effect in fit.effects:
+            count_finding(progress.counted.effects, effect, x.id)
+    elif t.now < until:
+        pause_for_migration(t, x)
+        progress.held[x.id] = until
+    else:
+        active = (
+            at for scope in scopes_of(x) for at, each in scope.attempts.items() if each.stage == Stage.ACTIVE
+        )
+        return MigrationFinding("still_running", versions.old.program.last_steps[next(active)])
+    return None

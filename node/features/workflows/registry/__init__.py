@@ -1,0 +1,3 @@
+"""Registered workflows, versioned by content; and the keys that sign them."""
+
+STABLE_ID = "workflows"

@@ -1,0 +1,482 @@
+"""/v1/workflows: registered definitions, versioned by content."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from decimal import Decimal, InvalidOperation
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta, Raw, Struct
+from msgspec import json as msgspec_json
+from msgspec.structs import replace
+
+from node.api.openapi.schema import (
+    COUNT,
+    COUNT_OR_NULL,
+    CREATE_PROBLEMS,
+    CURSOR_QUERY,
+    LIMIT_QUERY,
+    TEXT,
+    TEXT_OR_NULL,
+    TIME,
+    Json,
+    object_of,
+    query,
+    ref,
+)
+from node.api.requests.bodies import (
+    ReasonText,
+    ShortText,
+    WorkflowId,
+    WorkflowObject,
+    check_depth,
+    without_lone_surrogates,
+)
+from node.api.requests.idempotency import call_fingerprint
+from node.api.requests.workflow_names import (
+    VERSION_QUERY,
+    check_labels_supported,
+    workflow_id_of,
+    workflow_reference_of,
+)
+from node.api.responses.problems import ApiError, invalid_value
+from node.api.responses.render import page_json, workflow_object
+from node.api.responses.replies import AnyReply, Reply, as_json
+from node.api.router import CHECKED_ON_LOOKUP, Route
+from node.api.server import Call
+from node.api.shared.queries import (
+    DeleteWorkflowMutation,
+    GetWorkflow,
+    ListWorkflows,
+    RegisterWorkflowMutation,
+)
+from node.authorization.evaluator import PolicyResource
+from node.authorization.permissions import Permission
+from node.caller import DRY_RUN, acting_as
+from node.coordinator.engine import RegistrationOptions, WorkflowView
+from node.coordinator.run.commands.workflows import stale_version_message
+from node.coordinator.state.resources.workflows import LABELS_LEVEL
+from node.errors import AgreementNeeded, Conflict, NotFound, Problem
+from node.features.workflows.registry.queries import (
+    GetVersionUpTo,
+    RegisterSigned,
+    VerifySignatures,
+    signatures_max,
+)
+from node.features.workflows.registry.signed_files import parse_signed_file
+from node.features.workflows.registry.signing_keys import (
+    KEY_SCHEMAS,
+    add_key,
+    check_level,
+    list_keys,
+    remove_key,
+)
+from node.language.analysis.renamer import with_inputs_renamed, with_steps_renamed
+
+__all__ = ["add_key", "list_keys", "remove_key"]  # routes, which are looked for here
+
+TAG: Final = "workflows"
+TAG_ABOUT: Final = "Registered definitions, versioned by content"
+
+
+_EXACT_NUMBER_ENCODER: Final = msgspec_json.Encoder(decimal_format="number")
+
+
+class RegisterBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/workflows`: `id` names the workflow; without it the id is made from `name`. `if_version`:
+    only while that is the live version, or a newest one that is held or turned back; 0: only a new workflow;
+    `if_hash`: the same by its `hash`; else 409.
+
+    `live` moves to the version, for `reason`, unless `hold` is set or the version was turned back. `check_callers`: 409
+    where that breaks callers. `from_file`: it becomes the `applied_version`.
+
+    A signed workflow comes as `file`, its very bytes in base64, JSON or YAML, with `signatures` as `ssh-keygen -Y sign
+    -n thaiyyal-workflow` writes them. Its id is the `workflow_id` in it. `id`, `workflow` and `signers` may be left out
+    then, and else have to be what the node finds."""
+
+    workflow: WorkflowObject = msgspec.field(default_factory=Raw)
+    id: WorkflowId | None = None
+    name: Annotated[str, Meta(max_length=200)] = ""
+    description: Annotated[str, Meta(max_length=10_000)] = ""
+    if_version: Annotated[int, Meta(ge=0, le=1 << 53)] | None = None
+    if_hash: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")] | None = None
+    file: bytes = b""
+    signatures: Annotated[
+        tuple[Annotated[str, Meta(max_length=16_384)], ...], Meta(max_length=signatures_max)
+    ] = ()
+    signers: Annotated[tuple[ShortText, ...], Meta(max_length=signatures_max)] = ()
+    hold: bool = False
+    reason: ReasonText = ""
+    from_file: bool = False
+    check_callers: bool = False
+
+
+class RenameBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """`POST /v1/workflows:rename-steps`: new ids of steps, and new names of inputs, by their old ones."""
+
+    workflow: WorkflowObject
+    steps: dict[str, Annotated[str, Meta(min_length=1, max_length=200)]] = {}
+    inputs: dict[str, Annotated[str, Meta(min_length=1, max_length=200)]] = {}
+
+
+@Route(
+    "POST /v1/workflows",
+    "registerWorkflow",
+    Permission.WRITE,
+    {200: "Workflow", 201: "Workflow"},
+    body=RegisterBody,
+    problems=CREATE_PROBLEMS,
+    resource=CHECKED_ON_LOOKUP,
+)
+async def register(call: Call) -> AnyReply:
+    """Register a workflow; 201 with a new version, 200 when this meaning has one."""
+    fields = await call.read(RegisterBody)
+    fields = (
+        await _resolve_signed(call, fields) if fields.file or fields.signatures else _resolve_unsigned(fields)
+    )
+    assert fields.id is not None, "both have found it"
+    if fields.hold or fields.from_file:
+        check_labels_supported(call)
+    options = RegistrationOptions(fields.hold, fields.reason, fields.from_file, fields.check_callers)
+    workflow_id, arguments = (
+        fields.id,
+        (
+            fields.name,
+            fields.description,
+            fields.if_version,
+            fields.if_hash,
+            options,
+            call_fingerprint(call, fields),
+        ),
+    )
+    try:
+        with acting_as(replace(call.caller, signers=fields.signers)):
+            before = await _latest_version(call, workflow_id)
+        view = await call.call_leader(
+            RegisterSigned(fields.file, fields.signatures, *arguments)
+            if fields.signatures
+            else RegisterWorkflowMutation(workflow_id, bytes(fields.workflow), *arguments)
+        )
+    except AgreementNeeded:
+        if fields.if_version is not None or fields.if_hash is not None:
+            await _check_preconditions(call, workflow_id, fields)
+        if fields.signatures:  # those who are asked see what the file says, and who has signed it
+            call.request.taken = msgspec_json.encode(fields)
+        if call.node.level() < LABELS_LEVEL and call.request.taken:  # an earlier leader may carry it out
+            body_fields = msgspec_json.decode(call.request.taken, type=dict[str, Raw])
+            if not body_fields.keys().isdisjoint(RegistrationOptions.__struct_fields__):
+                known = {
+                    name: value
+                    for name, value in body_fields.items()
+                    if name not in RegistrationOptions.__struct_fields__
+                }
+                call.request.taken = msgspec_json.encode(known)
+        raise
+    return Reply(
+        as_json(workflow_object(view)),
+        status=201 if view.version > before else 200,
+        headers=b"Location: /v1/workflows/%b\r\n" % workflow_id.encode(),
+    )
+
+
+def _resolve_unsigned(fields: RegisterBody) -> RegisterBody:
+    """With its id. Raises ApiError."""
+    if not fields.workflow:
+        raise _missing("workflow", "is required")
+    if fields.signers:
+        raise invalid_value("signers", "go with `file` and `signatures`, which prove them")
+    workflow_id = fields.id or _id_from(fields.name) or _id_from(_payload_id(bytes(fields.workflow)))
+    if not workflow_id:
+        raise _missing("id", "give `id` or `name`: the workflow is called by it later")
+    return replace(fields, id=workflow_id)
+
+
+async def _resolve_signed(call: Call, fields: RegisterBody) -> RegisterBody:
+    """With the id and the workflow that its file has, and who has signed that. Raises ApiError, RequestInvalid."""
+    if not fields.file:
+        raise _missing("file", "signatures are of the very bytes of a file: send these, in base64")
+    if not fields.signatures:
+        raise _missing("signatures", "go with `file`; a workflow without any is sent as `workflow`")
+    check_level(call)
+    signers = await call.call_leader(VerifySignatures(fields.file, fields.signatures))
+    signed = await call.server.decode(len(fields.file), lambda: parse_signed_file(fields.file))
+    await check_depth(signed.payload, call.node.settings.json_depth_max - 1)
+    if fields.id not in (None, signed.workflow_id):
+        raise invalid_value("id", f"what was signed is the workflow {signed.workflow_id}, not {fields.id}")
+    if fields.workflow and bytes(fields.workflow) != signed.payload:
+        raise invalid_value("workflow", "is not what `file` says: leave it out")
+    if fields.signers and set(fields.signers) != set(signers):
+        raise invalid_value("signers", f"the signatures are those of {', '.join(signers)}")
+    return replace(fields, id=signed.workflow_id, workflow=Raw(signed.payload), signers=signers)
+
+
+def _missing(path: str, message: str) -> ApiError:
+    return ApiError("missing_field", f"{path}: {message}", problems=[Problem(path, message, "missing_field")])
+
+
+async def _check_preconditions(call: Call, workflow_id: str, fields: RegisterBody) -> None:
+    """Nobody is asked to agree to what will be refused. Raises Conflict."""
+    with acting_as(replace(call.caller, agreed=(DRY_RUN,), signers=fields.signers)):
+        try:
+            views = [await call.call_leader(GetWorkflow(workflow_id))]
+            if views[0].newest != views[0].version:
+                views.append(await call.call_leader(GetWorkflow(workflow_id, views[0].newest)))
+        except NotFound:
+            return
+    texts = [
+        stale_version_message(workflow_id, each.version, each.hash, fields.if_version, fields.if_hash)
+        for each in views
+    ]
+    if all(texts):
+        raise Conflict(texts[0])
+
+
+async def _latest_version(call: Call, workflow_id: str) -> int:
+    try:
+        return (await call.call_leader(GetWorkflow(workflow_id))).newest
+    except NotFound:
+        return 0
+
+
+@Route(
+    "GET /v1/workflows",
+    "listWorkflows",
+    Permission.WORKFLOWS,
+    {200: "WorkflowPage"},
+    parameters=(LIMIT_QUERY, CURSOR_QUERY),
+    problems=(400, 503),
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def list_workflows(call: Call) -> AnyReply:
+    """The live version of each registered workflow; of one without, the newest."""
+    query = call.query()
+    limit = query.integer("limit", 100)
+    views, cursor = await call.call_leader(ListWorkflows(limit=limit, cursor=query.get("cursor")))
+    return Reply(page_json("workflows", [workflow_object(view) for view in views], cursor))
+
+
+@Route(
+    "GET /v1/workflows/{id}",
+    "getWorkflow",
+    Permission.WORKFLOWS,
+    {200: "Workflow"},
+    parameters=(VERSION_QUERY,),
+    problems=(400, 404, 409, 503),
+    resource=CHECKED_ON_LOOKUP,
+    is_region_local=True,
+)
+async def get_workflow(call: Call) -> AnyReply:
+    """A registered workflow with its payload; `id` may be `ID@VERSION` or `ID@LABEL`."""
+    id, pin = workflow_reference_of(call)
+    await call.check(Permission.WORKFLOWS, PolicyResource("Workflow", id))
+    view = await call.call_leader(GetWorkflow(id, pin))
+    return Reply(as_json(workflow_object(view, payload=True)))
+
+
+@Route(
+    "GET /v1/workflows/{id}/versions",
+    "listWorkflowVersions",
+    Permission.WORKFLOWS,
+    {200: "WorkflowVersions"},
+    parameters=(
+        query("limit", {"type": "integer", "minimum": 1, "maximum": 100}, "Versions of a page."),
+        query("before", {"type": "integer", "minimum": 1}, "Only lower versions."),
+    ),
+    problems=(400, 404, 503),
+    resource="Workflow id",
+    is_region_local=True,
+)
+async def versions(call: Call) -> AnyReply:
+    """Versions of a workflow, newest first.
+
+    Without payloads; `?before=` continues.
+    """
+    query = call.query()
+    limit = query.integer("limit", 20)
+    current = await call.call_leader(GetWorkflow(workflow_id_of(call)))
+    oldest = 1 if current.standing is None else current.standing.oldest
+    before = min(query.integer("before", current.newest + 1), current.newest + 1)
+    views: list[WorkflowView] = []
+    up_to = GetWorkflow if current.standing is None else GetVersionUpTo
+    while before > oldest and len(views) < limit:
+        views.append(await call.call_leader(up_to(current.id, before - 1)))
+        before = views[-1].version
+    more = before if before > oldest else None
+    document = {"versions": [workflow_object(view) for view in views], "next_before": more}
+    return Reply(as_json(document))
+
+
+@Route(
+    "DELETE /v1/workflows/{id}",
+    "deleteWorkflow",
+    Permission.WRITE,
+    {204: None},
+    problems=(404, 409, 429, 503, 507),
+    resource="Workflow id",
+)
+async def delete(call: Call) -> AnyReply:
+    """Delete a registered workflow; executions keep their definition."""
+    await call.call_leader(DeleteWorkflowMutation(workflow_id_of(call)))
+    return Reply(b"", status=204, content_type="")
+
+
+@Route(
+    "POST /v1/workflows:rename-steps",
+    "renameSteps",
+    Permission.WORKFLOWS,
+    {200: "RenamedSteps"},
+    body=RenameBody,
+    problems=(400, 408, 413, 415, 429),
+)
+async def rename_steps(call: Call) -> AnyReply:
+    """Other ids for steps of a payload, or names for its inputs, also in its expressions; nothing is stored."""
+    fields = await call.read(RenameBody)
+    if not fields.steps and not fields.inputs:
+        raise invalid_value("steps", "give new names by their old ones, here or in `inputs`")
+    return Reply(
+        await asyncio.to_thread(_rename_in_payload, bytes(fields.workflow), fields.steps, fields.inputs)
+    )
+
+
+def _rename_in_payload(payload: bytes, names: dict[str, str], inputs: dict[str, str]) -> bytes:
+    """The answer of the rename route. Numbers are in it as they were written. Raises ApiError."""
+    text = without_lone_surrogates(payload)
+    try:
+        tree = json.loads(text, parse_float=Decimal, parse_int=Decimal)
+    except InvalidOperation:
+        raise invalid_value(
+            "workflow", "a number in it has an exponent of over 18 digits; write it as a text"
+        ) from None
+    if not isinstance(tree, dict):
+        raise invalid_value("workflow", "must be an object")
+    nodes = tree.get("nodes")
+    ids = [node.get("id") for node in nodes if isinstance(node, dict)] if isinstance(nodes, list) else []
+    taken = {id for id in ids if isinstance(id, str)} - names.keys()
+    for old, new in names.items():
+        if new in taken:
+            raise invalid_value("steps", f"{old!r} cannot be called {new!r}: another step has this id")
+        taken.add(new)
+    taken = set(tree["inputs"] if isinstance(tree.get("inputs"), dict) else ()) - inputs.keys()
+    for old, new in inputs.items():
+        if new in taken:
+            raise invalid_value("inputs", f"{old!r} cannot be called {new!r}: another input has this name")
+        taken.add(new)
+    workflow, left = with_steps_renamed(tree, names) if names else (tree, [])
+    if inputs:
+        workflow, more = with_inputs_renamed(workflow, inputs)
+        left += more
+    problems = [{"path": problem.path, "message": problem.message} for problem in left]
+    return _EXACT_NUMBER_ENCODER.encode({"workflow": workflow, "left": problems}) + b"\n"
+
+
+def _id_from(name: str) -> str:
+    """A name as an id: letters, digits, `-._~:`; the rest becomes single dashes."""
+    return re.sub(r"[^A-Za-z0-9._~:]+", "-", name).strip("-")[:200].lower()
+
+
+def _payload_id(payload: bytes) -> str:
+    try:
+        return msgspec_json.decode(payload, type=_PayloadHead).workflow_id
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return ""  # register_workflow says what is wrong with it
+
+
+class _PayloadHead(Struct):
+    workflow_id: str = ""
+
+
+_VERSION_STATUS_PROPERTIES: Final[dict[str, Json]] = {
+    "labels": {"type": "array", "items": TEXT, "description": "Those that point to this version."},
+    "turned_back": {"type": "boolean", "description": "Only a release makes this version live again."},
+    "live_version": COUNT_OR_NULL,
+    "newest_version": COUNT,
+    "releasing_version": COUNT_OR_NULL,
+    "applied_version": {**COUNT_OR_NULL, "description": "The last that came `from_file`."},
+}
+SCHEMAS: Final[dict[str, Json]] = {
+    **KEY_SCHEMAS,
+    "Workflow": object_of(
+        {
+            "id": TEXT,
+            "version": {"type": "integer", "minimum": 1},
+            "name": TEXT,
+            "description": TEXT,
+            "hash": TEXT,
+            "created_at": TIME,
+            "steps_total": COUNT,
+            "signers": {"type": "array", "items": TEXT, "description": "Who has signed this version."},
+            "workflow": {"description": "The payload as it was sent; only in the answer to one workflow."},
+            "packages": {
+                "type": "object",
+                "additionalProperties": TEXT,
+                "description": "The versions that it keeps, which `workflow` has too; not in lists.",
+            },
+            **_VERSION_STATUS_PROPERTIES,
+            "compatibility": ref("Compatibility"),
+            "warnings": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Warnings of a registration: steps whose `resources` no node has, concurrency keys "
+                "that other workflows may share, and strings that expressions use as numbers.",
+            },
+        },
+        optional=(
+            "workflow",
+            "packages",
+            "signers",
+            "compatibility",
+            "warnings",
+            *_VERSION_STATUS_PROPERTIES,
+        ),
+    ),
+    "Compatibility": object_of(
+        {
+            "required": {
+                "type": "array",
+                "items": TEXT,
+                "description": "Inputs that starts did not have to give.",
+            },
+            "gone": {"type": "array", "items": TEXT, "description": "Inputs that are not declared any more."},
+            "callers": {
+                "type": "array",
+                "items": object_of(
+                    {
+                        "caller": TEXT,
+                        "workflow_id": TEXT_OR_NULL,
+                        "step": TEXT,
+                        "why": TEXT,
+                        "certain": {"type": "boolean"},
+                    }
+                ),
+                "description": "Workflows and schedules that may break; `certain`: a required input is lacking.",
+            },
+            "hidden_callers": {
+                **COUNT,
+                "description": "More that break: above 100, or not there for the caller.",
+            },
+        }
+    ),
+    "WorkflowPage": object_of(
+        {"workflows": {"type": "array", "items": ref("Workflow")}, "cursor": TEXT_OR_NULL}
+    ),
+    "WorkflowVersions": object_of(
+        {
+            "versions": {"type": "array", "items": ref("Workflow")},
+            "next_before": {"type": ["integer", "null"]},
+        }
+    ),
+    "RenamedSteps": object_of(
+        {
+            "workflow": {"description": "The payload with the new ids."},
+            "left": {
+                "type": "array",
+                "items": object_of({"path": TEXT, "message": TEXT}),
+                "description": "Expressions that may still have an old id, and why.",
+            },
+        }
+    ),
+}

@@ -1,0 +1,222 @@
+"""What nodes ask the leader about versions, signing keys and signed files. It checks signatures by its keys."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.authorization.evaluator import TENANT
+from node.authorization.messages import format_policy_names
+from node.authorization.permissions import Permission
+from node.authorization.policies import GRANTS_RULE
+from node.authorization.signers import NAMESPACE
+from node.caller import RECOVERY, current_caller
+from node.cluster.rpc.queries import Mutation, OnceKey, Query
+from node.coordinator.engine import RegistrationOptions, WorkflowView
+from node.errors import AgreementNeeded, NotFound, Problem, RequestInvalid
+from node.features.workflows.registry import state
+from node.features.workflows.registry.signed_files import explain_mismatch, parse_signed_file
+from node.features.workflows.registry.state import SIGNERS, SigningKey
+from node.identity.sshsig import SshFormatError, SshSignature, fingerprint, read_signatures
+from node.tenants import own_tenant
+from node.values.fields import Plain
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+signatures_max: Final = 16
+"""Of one file."""
+
+
+class GetVersionUpTo(Query[WorkflowView], frozen=True):
+    """The highest that is not above this number: from feature level 10 on numbers have gaps. Raises NotFound."""
+
+    method = "engine.version_up_to"
+    asked_by = "any node"
+    is_near = True
+    workflow_id: str
+    version: int
+
+    async def execute(self, leader: Coordinator) -> WorkflowView:
+        return leader.get_workflow(self.workflow_id, self.version, or_lower=True)
+
+
+class SigningKeyView(Struct, frozen=True, array_like=True):
+    """A key, and whose it is."""
+
+    name: str
+    key: SigningKey
+
+
+class ListSigningKeys(Query[list[SigningKeyView]], frozen=True, tag=1):
+    """Of a tenant, by name."""
+
+    method = "engine.signers"
+    asked_by = "any node"
+    tenant: str
+
+    async def execute(self, leader: Coordinator) -> list[SigningKeyView]:
+        return [SigningKeyView(name, key) for name, key in SIGNERS.of(leader.state).of_tenant(self.tenant)]
+
+
+class AddSigningKeyMutation(Mutation[SigningKeyView], frozen=True, tag=173):
+    """Raises Conflict, Overloaded, AgreementNeeded."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    fingerprint: str
+    key_type: str
+    comment: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> SigningKeyView:
+        leader.check_level(state.AddSigningKey.feature_level)  # before anybody is asked to agree
+        leader.authorizer.check(TENANT)
+        _check_approved(leader)
+        command = state.AddSigningKey(
+            self.tenant, self.name, self.fingerprint, self.key_type, self.comment, leader.caller_names("")[0]
+        )
+        return SigningKeyView(self.name, await leader.propose(command, size=len(repr(command))))
+
+
+def _check_approved(leader: Coordinator) -> None:
+    """A key is a way past the rules that ask for signers. Where these ask for an agreement otherwise, it takes that
+    agreement; and it outlasts a role that was given for a time, as a permit does."""
+    caller = current_caller()
+    if caller is None or caller.method == RECOVERY:
+        return
+    rules = list(leader.authorizer.waived_by_signers(caller.tenant))
+    if leader.authorizer.highest_grantable_role(caller)[1] != math.inf:
+        rules.append(GRANTS_RULE)
+    if missing := [rule for rule in rules if rule not in caller.agreed]:
+        text = f"others have to agree before a signing key is added ({format_policy_names(missing)})"
+        raise AgreementNeeded(text, rules=missing, thing=str(TENANT))
+
+
+class RemoveSigningKeyMutation(Mutation[None], frozen=True, tag=174):
+    """`fingerprint` "": all keys of this name. Raises NotFound."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    fingerprint: str
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> None:
+        try:
+            await leader.propose(state.RemoveSigningKey(self.tenant, self.name, self.fingerprint))
+        except NotFound:
+            if not in_doubt:
+                raise
+
+
+class VerifySignatures(Query[tuple[str, ...]], frozen=True, tag=2):
+    """Their names. Raises RequestInvalid unless every signature counts."""
+
+    method = "engine.signers"
+    asked_by = "any node"
+    file: Plain
+    signatures: tuple[str, ...]
+
+    async def execute(self, leader: Coordinator) -> tuple[str, ...]:
+        return await _signers_of(leader, self.file, self.signatures)
+
+
+class RegisterSigned(Mutation[WorkflowView], frozen=True, tag=175):
+    """As RegisterWorkflow. Id, definition and signers are what the leader itself finds in file and signatures."""
+
+    feature_level = 7
+    asked_by = "any node"
+    file: Plain
+    signatures: tuple[str, ...]
+    name: str = ""
+    description: str = ""
+    if_version: int | None = None
+    if_hash: str | None = None
+    options: RegistrationOptions | None = msgspec.field(default=None, name="wishes")
+    key: OnceKey = ""
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> WorkflowView:
+        signers = await _signers_of(leader, self.file, self.signatures)
+        signed = await asyncio.to_thread(parse_signed_file, self.file)
+        return await leader.register_workflow(
+            workflow_id=signed.workflow_id,
+            payload=signed.payload,
+            name=self.name,
+            description=self.description,
+            if_version=self.if_version,
+            if_hash=self.if_hash,
+            options=self.options,
+            key=self.key,
+            signers=signers,
+        )
+
+
+async def _signers_of(leader: Coordinator, file: bytes, texts: Sequence[str]) -> tuple[str, ...]:
+    tenant = own_tenant()
+    names = {key.fingerprint: name for name, key in SIGNERS.of(leader.state).of_tenant(tenant)}
+    found = set()
+    for path, signature in _parse_signatures(texts):
+        key_fingerprint = fingerprint(signature.key.blob)
+        if signature.namespace != NAMESPACE.encode():
+            namespace = signature.namespace[:100].decode(errors="replace")
+            text = f"it is for the namespace {namespace!r}, not for workflows: sign with `-n {NAMESPACE}`"
+            raise _signature_error("signature_namespace", path, text)
+        if key_fingerprint not in names:
+            raise _signature_error(
+                "signer_unknown", path, _unknown_key_message(leader, tenant, key_fingerprint)
+            )
+        if not await asyncio.to_thread(signature.is_valid_for, file):
+            how = await asyncio.to_thread(explain_mismatch, file, signature)
+            why = (
+                f"when it was signed, {how}"
+                if how
+                else "it was changed since, or the signature is of another file"
+            )
+            raise _signature_error(
+                "signature_mismatch",
+                path,
+                f"this file is not what {names[key_fingerprint]} has signed: {why}",
+            )
+        found.add(names[key_fingerprint])
+    return tuple(sorted(found))
+
+
+def _parse_signatures(texts: Sequence[str]) -> list[tuple[str, SshSignature]]:
+    """Each with its place in the body."""
+    found: list[tuple[str, SshSignature]] = []
+    for index, text in enumerate(texts):
+        path = f"signatures[{index}]"
+        try:
+            found += [(path, each) for each in read_signatures(text)]
+        except SshFormatError as error:
+            raise _signature_error("signature_unusable", path, str(error)) from None
+        if len(found) > signatures_max:
+            raise _signature_error(
+                "signature_unusable", path, f"there are too many (limit: signatures_max={signatures_max})"
+            )
+    return found
+
+
+def _unknown_key_message(leader: Coordinator, tenant: str, key_fingerprint: str) -> str:
+    """What another tenant has is told only to those who could look there."""
+    caller = current_caller()
+    if caller is not None and caller.everywhere:
+        for (other, name), signer in SIGNERS.of(leader.state).items():
+            if any(key.fingerprint == key_fingerprint for key in signer.keys) and (
+                leader.authorizer.verdict(replace(caller, tenant=other), Permission.ACCESS, TENANT).answer
+                != "no"
+            ):
+                return (
+                    f"its key is that of {name} in tenant {other}, and counts for nothing in tenant {tenant}"
+                )
+    return f"its key, {key_fingerprint}, is nobody's in tenant {tenant}"
+
+
+def _signature_error(code: str, path: str, message: str) -> RequestInvalid:
+    return RequestInvalid(f"{path}: {message}", code=code, problems=[Problem(path, message)])

@@ -1,0 +1,105 @@
+"""A signed file: the workflow that its bytes mean, and what may have happened to it where a signature does not fit.
+
+Pure, and long for big files: call it in a thread.
+"""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import product
+from typing import NamedTuple
+
+import msgspec
+
+from node.api.requests.bodies import WorkflowId, without_lone_surrogates
+from node.errors import Problem, RequestInvalid
+from node.identity.sshsig import SshSignature
+from node.language.loading.source import SourceInvalid, WorkflowSource, decode_text, encoding_of, read_source
+
+
+class SignedWorkflow(NamedTuple):
+    """What a file says. `payload`: as JSON."""
+
+    workflow_id: str
+    payload: bytes
+
+
+def parse_signed_file(file: bytes) -> SignedWorkflow:
+    """By its bytes alone: its name is not signed. Raises RequestInvalid."""
+    try:
+        source = _source_of(decode_text(file))
+    except SourceInvalid as error:
+        raise _invalid(f"the signed file: {error}") from None
+    if not isinstance(source.value, dict):
+        raise _invalid("the signed file is no workflow, which is an object in JSON or YAML")
+    id = source.value.get("workflow_id")
+    if id in (None, ""):
+        raise _invalid(
+            "the signed file has no `workflow_id`, and so could be registered as any workflow: "
+            "write its id into it, and sign it again"
+        )
+    try:
+        msgspec.convert(id, WorkflowId)
+    except (msgspec.ValidationError, UnicodeEncodeError):
+        raise _invalid(
+            f"the `workflow_id` of the signed file, {repr(id)[:100]}, is no id, a text of up to 200 letters, digits "
+            "and `-._~:`; change it, and sign it again"
+        ) from None
+    return SignedWorkflow(id, without_lone_surrogates(source.json.strip().encode()))
+
+
+def _source_of(text: str) -> WorkflowSource:
+    try:
+        return read_source(text)
+    except SourceInvalid:
+        if text.lstrip().startswith("{"):
+            with suppress(SourceInvalid):  # YAML may begin so, too
+                return read_source(text, "yaml")
+        raise
+
+
+def _invalid(message: str) -> RequestInvalid:
+    return RequestInvalid(message, code="workflow_invalid", problems=[Problem("file", message)])
+
+
+def explain_mismatch(file: bytes, signature: SshSignature) -> str:
+    """Of a file that a signature does not fit: what git, an editor or a shell has done to it; "": something else."""
+    return next(
+        (
+            " and ".join(changes)
+            for earlier, changes in _earlier_forms(file)
+            if signature.is_valid_for(earlier)
+        ),
+        "",
+    )
+
+
+def _earlier_forms(file: bytes) -> Iterator[tuple[bytes, list[str]]]:
+    encoding, bom_length = encoding_of(file)
+    try:
+        text = file[bom_length:].decode(encoding)
+    except UnicodeDecodeError:
+        return
+    lines = text.replace("\r\n", "\n").replace("\r", "\n")
+    ends = {
+        lines: "its line ends were LF (git's core.autocrlf changes them; `-text` in .gitattributes stops that)",
+        lines.replace("\n", "\r\n"): (
+            "its line ends were CRLF (git's core.autocrlf changes them; `-text` in .gitattributes stops that)"
+        ),
+    } | {text: ""}
+    is_utf8 = encoding == "utf-8"
+    codings = {
+        (b"", "utf-8"): "it had no byte-order mark" if is_utf8 else "it was UTF-8",
+        (codecs.BOM_UTF8, "utf-8"): "it had a byte-order mark" if is_utf8 else "it was UTF-8 with a mark",
+    } | {(file[:bom_length], encoding): ""}
+    for (whole, line_end_change), ((bom, name), encoding_change) in product(ends.items(), codings.items()):
+        end = "\r\n" if "\r\n" in whole else "\n"
+        bare = whole.rstrip("\r\n")
+        lasts = dict.fromkeys(
+            (bare, bare + end, whole + end), "it had another number of line breaks at its end"
+        )
+        for earlier, trailing_change in (lasts | {whole: ""}).items():
+            if changes := [each for each in (line_end_change, encoding_change, trailing_change) if each]:
+                yield bom + earlier.encode(name), changes

@@ -1,0 +1,108 @@
+"""Whose keys these are. A key has one name in a tenant; a name may have several keys, so that one can be replaced."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from node.coordinator.state.apply_context import ApplyContext
+from node.coordinator.state.commands import AuditDescription, Command
+from node.coordinator.state.refusal import Refusal
+from node.coordinator.state.tables import Rows, Table
+
+
+class SigningKey(Struct, array_like=True, frozen=True, gc=False):
+    """A public key. A signature brings the key itself, so its fingerprint is all that is kept."""
+
+    fingerprint: str
+    key_type: str
+    comment: str
+    added_at: float
+    added_by: str
+
+
+class Signer(Struct, array_like=True, frozen=True):
+    """Somebody whom rules may name in `context.signers`. It belongs to a tenant."""
+
+    keys: tuple[SigningKey, ...]
+    revision: int
+    changed_at: float
+
+
+class Signers(Rows[tuple[str, str], Signer]):
+    """By (tenant, name)."""
+
+    __slots__ = ()
+
+    def of_tenant(self, tenant: str) -> list[tuple[str, SigningKey]]:
+        """(name, key), by name; the older keys of one first."""
+        names = sorted(name for owner, name in self if owner == tenant)
+        return [(name, key) for name in names for key in self[tenant, name].keys]
+
+
+SIGNERS: Final = Table("signers", "tenant TEXT, name TEXT, row BLOB", Signers, home="tenant")
+
+
+class AddSigningKey(Command, frozen=True, tag=173):
+    """Say whose key this is. Said again, it changes nothing."""
+
+    feature_level = 7
+    tenant: str
+    name: str
+    fingerprint: str
+    key_type: str
+    comment: str
+    by: str
+
+    def apply(self, context: ApplyContext) -> SigningKey:
+        signers, limits = SIGNERS.of(context.state), context.state.limits.signers
+        keys = signers.of_tenant(self.tenant)
+        for name, key in keys:
+            if key.fingerprint == self.fingerprint and name == self.name:
+                return key
+            if key.fingerprint == self.fingerprint:
+                raise Refusal(
+                    "conflict", f"this key is that of {name}, and one key is one signer: remove it there"
+                )
+        if len(keys) >= limits.keys_per_tenant_max:
+            text = f"this tenant has {len(keys)} signing keys; remove some"
+            raise Refusal("overloaded", text, limit="signers.keys_per_tenant_max")
+        known = signers.get((self.tenant, self.name))
+        if known is None and len(signers) >= limits.signers_max:
+            text = f"the tenants of this cluster have {len(signers)} signers; remove some"
+            raise Refusal("overloaded", text, limit="signers.signers_max")
+        known = known or Signer((), 0, context.now)
+        key = SigningKey(self.fingerprint, self.key_type, self.comment, context.now, self.by)
+        signers[self.tenant, self.name] = Signer((*known.keys, key), known.revision + 1, context.now)
+        return key
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("addSigningKey", self.name, self.fingerprint)
+
+
+class RemoveSigningKey(Command, frozen=True, tag=174):
+    """What it signs counts no more; what was registered stays. `fingerprint` "": all keys of this name."""
+
+    feature_level = 7
+    tenant: str
+    name: str
+    fingerprint: str
+
+    def apply(self, context: ApplyContext) -> None:
+        signers = SIGNERS.of(context.state)
+        known = signers.get((self.tenant, self.name))
+        if known is None:
+            raise Refusal(
+                "not_found", f"{self.name!r} has no signing key; `thaiyyal-node access keys list` has all"
+            )
+        left = tuple(key for key in known.keys if self.fingerprint not in ("", key.fingerprint))
+        if left == known.keys:
+            raise Refusal("not_found", f"{self.name} has no key {self.fingerprint}")
+        if left:
+            signers[self.tenant, self.name] = Signer(left, known.revision + 1, context.now)
+        else:
+            del signers[self.tenant, self.name]
+
+    def audit_description(self) -> AuditDescription:
+        return AuditDescription("removeSigningKey", self.name, self.fingerprint)

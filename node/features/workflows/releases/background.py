@@ -1,0 +1,147 @@
+"""The leader looks at each release once a second. It decides by the state alone, so a new leader decides the same."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from itertools import islice, takewhile
+from typing import Final, Self
+
+from node.beat import until_beat
+from node.caller import NODE_SUBJECT, Caller
+from node.cluster.background import BackgroundService, NodeContext
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.leader.chunked_scan import scan_in_chunks
+from node.coordinator.leader.versions.canary import verdict_to_propose
+from node.coordinator.run.commands.releases import (
+    ApplyCanaryVerdict,
+    CountSlow,
+    DropReleaseCounts,
+    SetSlowThreshold,
+)
+from node.coordinator.run.releases import canary_analysis
+from node.coordinator.state.executions.active_time import active_s
+from node.coordinator.state.resources.releases import CanaryRelease
+from node.errors import ThaiyyalError
+from node.tenants import name_of
+
+log: Final = logging.getLogger(__name__)
+
+_ROWS_PER_COMMAND: Final = 1000  # of one command: a few milliseconds of `apply`
+_RELEASES_AT_ONCE: Final = 20  # their commands share entries of the log
+SCANNED_PER_S: Final = 5000
+"""The rate at which the long-waiting executions of one release are checked for slowness, on average."""
+
+ScanTimes = dict[tuple[str, int], float]
+"""The cluster time before which a release is not scanned again, by workflow and release number."""
+
+
+class CanaryAnalysisService(BackgroundService):
+    """Of one node."""
+
+    skip_on_witness = True
+
+    @classmethod
+    def of(cls, node: NodeContext) -> Self:
+        """See Part."""
+        return cls(node.coordinator)
+
+    def __init__(self, coordinator: Coordinator | None) -> None:
+        self._coordinator = coordinator
+
+    async def run(self) -> None:
+        """See Part."""
+        next_scans: ScanTimes = {}
+        while self._coordinator is not None:
+            await self._coordinator.wait_leading()
+            await until_beat()
+            await check_releases(self._coordinator, next_scans)
+        await super().run()
+
+
+async def check_releases(leader: Coordinator, next_scans: ScanTimes | None = None) -> None:
+    """At all releases. What cannot be proposed, the next look does, or the next leader."""
+    next_scans = {} if next_scans is None else next_scans
+    keys = sorted(leader.state.workflows.releasing)
+    for first in range(0, len(keys), _RELEASES_AT_ONCE):
+        await asyncio.gather(
+            *[_check_release(leader, key, next_scans) for key in keys[first : first + _RELEASES_AT_ONCE]]
+        )
+    running = {
+        (key, release.number)
+        for key in leader.state.workflows.releasing
+        if (release := _running(leader, key))
+    }
+    for ended in next_scans.keys() - running:
+        del next_scans[ended]
+    obsolete = (key for key in leader.state.release_counts if key[:2] not in running)
+    if batch := list(islice(obsolete, _ROWS_PER_COMMAND)):
+        with suppress(ThaiyyalError):
+            await leader.propose(DropReleaseCounts(batch), size=sum(len(key[0]) + 16 for key in batch))
+
+
+async def _check_release(leader: Coordinator, key: str, next_scans: ScanTimes) -> None:
+    if (release := _running(leader, key)) is None:
+        return
+    now = leader.cluster_clock.now()
+    is_scan_due = now >= next_scans.get((key, release.number), 0.0)
+    with suppress(ThaiyyalError):
+        if is_scan_due:
+            waiting = await _count_slow(leader, key, release)
+            next_scans[key, release.number] = now + waiting // SCANNED_PER_S
+        if (release := _running(leader, key)) is not None:
+            await _propose_verdict(leader, key, release, may_advance=is_scan_due)
+
+
+async def _count_slow(leader: Coordinator, key: str, release: CanaryRelease) -> int:
+    """Count the slow executions. Return how many executions and children the next scan has to check again.
+
+    Both versions are scanned completely, because the one with more executions would otherwise look better.
+    """
+    slow_s = canary_analysis.slow_after_s(
+        release.earlier, canary_analysis.release_tallies(leader.state, key, release)[0]
+    )
+    if slow_s != release.slow_s:
+        await leader.propose(SetSlowThreshold(key, release.number, slow_s))
+    state, now, ids, waiting = leader.state, leader.cluster_clock.now(), [], 0
+    for version in (release.old, release.new) if slow_s else ():
+        running = canary_analysis.pending_executions(state, key, release, version).values()
+        async for x in scan_in_chunks(takewhile(lambda x: x.created_at < now - slow_s, running)):
+            if (active_s(state, x, now) or 0.0) > slow_s:
+                ids.append(x.id)
+            else:
+                waiting += 1 + (x.stopwatch.children if x.stopwatch is not None else 0)
+    for first in range(0, len(ids), _ROWS_PER_COMMAND):
+        batch = ids[first : first + _ROWS_PER_COMMAND]
+        await leader.propose(CountSlow(batch), size=sum(map(len, batch)))
+    return waiting
+
+
+async def _propose_verdict(
+    leader: Coordinator, key: str, release: CanaryRelease, *, may_advance: bool
+) -> None:
+    """Propose the verdict. A release advances only right after a scan, so that it cannot outrun slow executions."""
+    action, why = verdict_to_propose(leader.state, key, release, leader.cluster_clock.now())
+    if not action or (action in (canary_analysis.GROW, canary_analysis.COMPLETE) and not may_advance):
+        return
+    tenant, id = name_of(key)
+    await leader.propose(
+        ApplyCanaryVerdict(key, release.number, release.new, action),
+        caller=Caller(NODE_SUBJECT, tenant, "", ""),
+    )
+    log.log(
+        logging.INFO if action in (canary_analysis.GROW, canary_analysis.COMPLETE) else logging.WARNING,
+        "a release was judged",
+        extra={
+            "event": f"releases.{action}",
+            "tenant": tenant,
+            "workflow": f"{id}@{release.new}",
+            "why": why,
+        },
+    )
+
+
+def _running(leader: Coordinator, key: str) -> CanaryRelease | None:
+    workflow = leader.state.workflows.get(key)
+    return workflow.running if workflow is not None else None

@@ -1,0 +1,402 @@
+"""What keeps a cluster from running a workflow that is right. Pure: no request is made, and no name is looked up."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from node.coordinator.compiler import feature_requirements_of
+from node.coordinator.leader.reads.why_regions import no_such_region, regions_of
+from node.coordinator.leader.scheduling.sandbox_rules import is_python
+from node.coordinator.leader.scheduling.scheduler import labels_of
+from node.coordinator.oversized_steps import find_oversized_steps
+from node.coordinator.remote_step_types import PythonStep, python_steps
+from node.coordinator.state.feature_levels import COST_LEVEL
+from node.coordinator.state.resources.connections import HTTP
+from node.features.workflows.validation.locations import ValidationFinding, locate_name
+from node.features.workflows.validation.queries import CandidateWorker, ClusterReadiness
+from node.language.errors import StepFailed
+from node.language.messages import SegmentPlan
+from node.language.plan import Plan
+from node.language.policies.placement import describe_placement, format_start_options, to_policy_fields
+from node.language.policies.policy import required_labels
+from node.language.policies.regions import REGION
+from node.language.steps.base import NamedClient, Settings, Step
+from node.language.steps.registry import LEVEL1
+from node.language.steps.url_rules import UrlRefused, check_url, refusal_without_secrets
+from node.language.v2.shapes import has_template
+from node.language.v2.step_types import SHAPES
+from node.language.v2.steps.http import request_url_of
+from node.worker.capabilities import WorkerCapabilities
+
+_NODES_NAMED: Final = 3
+_ORIGIN: Final = re.compile(r"\s*([A-Za-z][A-Za-z0-9+.-]*://[^/?#{]*?)(?::\{\{[^@/]*)?(?:[/?#]|\Z)")
+"""Scheme and host of an address whose templates stand behind them; one may be its port."""
+_ALLOW_OPTIONS: Final[Sequence[tuple[dict[str, Any], str]]] = (
+    ({"allow_localhost": True}, "--allow-localhost"),
+    ({"allow_private_ips": True}, "--allow-private"),
+    ({"allow_link_local": True}, "the limit `allow_link_local`"),
+    ({"allowed_domains": ()}, "this host in the limit `allowed_domains`"),
+)
+_EXCEL_FIELDS: Final = {"parse": "input_type", "format": "output_type"}
+
+CapabilityCheck = Callable[[WorkerCapabilities], Iterator[ValidationFinding]]
+"""What a step would miss on a node. In its texts `{where}` stands for the nodes that miss the same."""
+
+
+class ObstacleChecker:
+    """Of one plan. `unchecked`: what cannot be told. `warnings`: what may still come. `names_nodes`: the caller may
+    know them."""
+
+    def __init__(self, plan: Plan, cluster: ClusterReadiness, *, names_nodes: bool) -> None:
+        self._plan = plan
+        self._cluster = cluster
+        self._names_nodes = names_nodes
+        self._workers: dict[object, list[CandidateWorker]] = {}
+        self.obstacles: list[ValidationFinding] = []
+        self.unchecked: list[ValidationFinding] = []
+        self.warnings: list[ValidationFinding] = []
+        self._regions = regions_of(
+            [*(capacity.labels for capacity in cluster.rooms), *(each.labels for each in cluster.takers)]
+        )
+        self._check_level()
+        self._check_preferred()
+        step_workers = [
+            (plan.steps[index].step, workers)
+            for segment in plan.segments
+            for workers in [self._with_sandbox(segment, self._workers_for(segment))]
+            for index in segment.steps
+        ]
+        all_workers = list({worker.id: worker for _, workers in step_workers for worker in workers}.values())
+        self._check_nodes(all_workers)
+        for step, workers in sorted(step_workers, key=lambda each: each[0].index):
+            self._check_step(step, workers, all_workers)
+        for python in python_steps(plan):
+            self._check_workers(all_workers, partial(_missing_field_findings, python))
+        if cluster.level >= COST_LEVEL:
+            self._check_sizes()
+
+    def _check_sizes(self) -> None:
+        places = {step.id: f"nodes[{step.index}].policy" for step in self._plan.definition.steps}
+        for step, location, text in find_oversized_steps(self._plan.control(), self._cluster.rooms):
+            self.warnings.append(ValidationFinding(f"{places[step]}.{location}", text, "too_big"))
+
+    def _check_level(self) -> None:
+        for need in feature_requirements_of(self._plan.definition, self._plan.control()):
+            if need.level > self._cluster.level:
+                outdated = [id for id, level in sorted(self._cluster.levels.items()) if level < need.level]
+                advice = (
+                    f"Upgrade {self._describe_nodes(outdated)}."
+                    if outdated
+                    else "The cluster takes it up in a moment."
+                )
+                text = f"{need.what}, which needs feature level {need.level} of the cluster"
+                self.obstacles.append(ValidationFinding(need.path, text, "feature_level", advice))
+
+    # ---- who would get it -------------------------------------------------------------------------------------
+
+    def _workers_for(self, segment: SegmentPlan) -> list[CandidateWorker]:
+        """The nodes that may be given a segment; it is an obstacle when there are none, or its queue is paused."""
+        policy = segment.policy
+        queue = (policy.queue if policy else None) or "default"
+        labels = labels_of(policy.labels)[0] if policy else ()
+        is_plain = queue == "default" and dict(labels) == required_labels(self._plan.definition.limits.labels)
+        if is_plain and (queue, labels) in self._workers:  # said once, of the workflow
+            return self._workers[queue, labels]
+        steps = [self._plan.steps[index].step for index in segment.steps]
+        owner = next((step for step in reversed(steps) if step.policy is not None), steps[-1])
+        path = "" if is_plain else f"nodes[{owner.index}].policy"
+        queue_workers = [
+            worker for worker in self._cluster.takers if worker.queues is None or queue in worker.queues
+        ]
+        fitting = [
+            worker
+            for worker in queue_workers
+            if all(worker.labels.get(name) == value for name, value in labels)
+        ]
+        workers = self._workers[queue, labels] = [worker for worker in fitting if not worker.rests]
+        requested, region = f"the queue {queue}{describe_placement(dict(labels))}", dict(labels).get(REGION)
+        if queue in self._cluster.paused_queues:
+            advice = f"`thaiyyal-node queues resume {shlex.quote(queue)}` lets it go on."
+            self.obstacles.append(
+                ValidationFinding(
+                    path and f"{path}.queue", f"the queue {queue} is paused", "queue_paused", advice
+                )
+            )
+        location = path and f"{path}.{'labels' if labels and queue_workers else 'queue'}"
+        if is_plain and labels:
+            location = "policy.labels"
+        if region is not None and (region not in self._regions or (len(labels) == 1 and queue_workers)):
+            location = (
+                f"{'policy' if is_plain or REGION in self._plan.definition.limits.labels else path}.region"
+            )
+        if region is not None and region not in self._regions:
+            self.obstacles += self._unknown_region(location, region)
+        elif fitting and not workers:
+            text = f"every worker that takes {requested} is paused or draining"
+            advice = "Let one go on, or start another."
+            if region is not None:
+                advice += f" If the region is drained: `thaiyyal-node regions undrain {region}`."
+            self.obstacles.append(ValidationFinding(location, text, "workers_paused", advice))
+        elif not workers:
+            options = f"--queues {shlex.quote(queue)}{format_start_options(dict(labels))}"
+            advice = f"Start one with `{options}`{'.' if is_plain else ', or ask for another.'}"
+            self.obstacles.append(
+                ValidationFinding(location, f"no live worker takes {requested}", "no_worker", advice)
+            )
+        return workers
+
+    def _unknown_region(self, location: str, region: str) -> list[ValidationFinding]:
+        text, advice = no_such_region(region, self._regions)
+        found = ValidationFinding(location, text, "no_region", f"{advice[0].upper()}{advice[1:]}.")
+        return [] if found in self.obstacles else [found]
+
+    def _check_preferred(self) -> None:
+        definition = self._plan.definition
+        requested = {"policy": definition.limits.labels}
+        requested |= {
+            f"nodes[{step.index}].policy": step.policy.labels for step in definition.steps if step.policy
+        }
+        for path, labels in requested.items():
+            for region in to_policy_fields(labels).get("prefer", ()):
+                if region not in self._regions:
+                    self.warnings += self._unknown_region(f"{path}.prefer", region)
+
+    def _with_sandbox(self, segment: SegmentPlan, workers: list[CandidateWorker]) -> list[CandidateWorker]:
+        """Those that have walls, if the segment needs some; it is an obstacle when none has."""
+        steps = (self._plan.steps[index].step for index in segment.steps)
+        python = next((step for step in steps if is_python(step.type, self._plan.level)), None)
+        if python is None or not self._cluster.requires_sandbox:
+            return workers
+        capabilities = self._cluster.means
+        sandboxed = [
+            worker
+            for worker in workers
+            if worker.means is not None and capabilities[worker.means].has_sandbox
+        ]
+
+        def check(capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
+            why = capabilities.why_no_sandbox or "its release knows none"
+            text = f"a rule puts Python steps behind walls, and there are none on {{where}}: {why}"
+            advice = "Start a node that has some: `thaiyyal-node members` tells which do."
+            yield ValidationFinding(f"nodes[{python.index}].type", text, "no_walls", advice)
+
+        if not sandboxed:
+            self._check_workers(workers, check)
+        return sandboxed or workers
+
+    def _describe_nodes(self, ids: Sequence[str], of: int = 0) -> str:
+        if self._names_nodes:
+            more = f" and {len(ids) - _NODES_NAMED} more" if len(ids) > _NODES_NAMED else ""
+            named = f"node{'s' if len(ids) > 1 else ''} {', '.join(ids[:_NODES_NAMED])}{more}"
+        else:
+            named = "a node" if len(ids) == 1 else f"{len(ids)} nodes"
+        return f"{named} (of {of} that may get it)" if of > len(ids) else named
+
+    def _check_workers(self, workers: Sequence[CandidateWorker], check: CapabilityCheck) -> None:
+        """Nodes that were started alike are asked once."""
+        groups: dict[int, list[str]] = {}
+        for worker in workers:
+            if worker.means is not None:
+                groups.setdefault(worker.means, []).append(worker.id)
+        lacking: dict[ValidationFinding, list[str]] = {}
+        for index, ids in groups.items():
+            for finding in check(self._cluster.means[index]):
+                lacking.setdefault(finding, []).extend(ids)
+        for finding, ids in lacking.items():
+            where = self._describe_nodes(sorted(ids), len(workers))
+            self.obstacles.append(replace(finding, message=finding.message.replace("{where}", where, 1)))
+
+    # ---- what they have ---------------------------------------------------------------------------------------
+
+    def _check_nodes(self, all_workers: Sequence[CandidateWorker]) -> None:
+        def check(capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
+            if not set(self._cluster.encrypted_by) <= set(capabilities.masters):
+                yield ValidationFinding(
+                    "",
+                    "the tenant's sealed values cannot be opened on {where}",
+                    "key_missing",
+                    _MASTER_KEY_ADVICE,
+                )
+
+        self._check_workers(all_workers, check)
+        if older := sorted(worker.id for worker in all_workers if worker.means is None):
+            text = f"what steps can reach and use on {self._describe_nodes(older)} is not checked"
+            self.unchecked.append(
+                ValidationFinding("", text, "earlier_release", "Earlier releases do not tell it.")
+            )
+
+    def _check_step(
+        self, step: Step, workers: Sequence[CandidateWorker], all_workers: Sequence[CandidateWorker]
+    ) -> None:
+        path, data, level = f"nodes[{step.index}].data", step.raw or {}, self._plan.level
+        definition = self._plan.definition
+        connection = definition.connection_of(step)
+        if pin := definition.package_of(step):
+            self._check_package(pin, f"nodes[{step.index}].type", workers)
+            if connection and (own := definition.parameters_of(step)) is not None:
+                self._check_connection(
+                    connection, own[1].connection, f"{definition.fields_of(step)[1]}.connection"
+                )
+        elif step.type == "http":
+            self._check_workers(workers, lambda capabilities: self._http_findings(step, capabilities))
+        elif level == 2 and str(data.get(_EXCEL_FIELDS.get(step.type, ""))).upper() == "EXCEL":
+            advice = "Run `thaiyyal-node python -m pip install 'thaiyyal-node[excel]'` there, and start the node again."
+            text = "Excel files need openpyxl, which is not installed on {where}"
+            missing = ValidationFinding(f"{path}.{_EXCEL_FIELDS[step.type]}", text, "extra_missing", advice)
+            self._check_workers(
+                workers, lambda capabilities: iter(() if "excel" in capabilities.extras else [missing])
+            )
+        elif step.type == "task" and level == 2 and not has_template(data.get("step")):
+            self._check_module(str(data.get("step")), f"{path}.step", all_workers)
+        elif step.type not in (SHAPES if level == 2 else LEVEL1):
+            self._check_module(step.type, f"nodes[{step.index}].type", all_workers if level == 2 else workers)
+        for name in sorted(getattr(step.data, "secrets", ())):
+            self._check_secret(
+                name, locate_name(ValidationFinding(path, "", ""), data, f"secrets.{name}"), workers
+            )
+
+    def _check_package(self, pin: str, path: str, workers: Sequence[CandidateWorker]) -> None:
+        """One node that has it is enough: the others are not given the step."""
+        if workers and all(pin in worker.lacks for worker in workers):
+            why = f": {workers[0].lacks[pin]}" if self._names_nodes else ""
+            text = f"the package {pin} is not ready on {self._describe_nodes([worker.id for worker in workers])}{why}"
+            advice = f"`thaiyyal-node packages show {pin}` tells of each node."
+            self.obstacles.append(ValidationFinding(path, text, "package_missing", advice))
+
+    def _check_connection(self, name: str, expected_type: str, path: str) -> None:
+        types = self._cluster.connections
+        if types.get(name) == expected_type:
+            return
+        text, new = f"there is no connection {name[:100]}", shlex.quote(name[:100])
+        if name in types:
+            text, new = f"the connection {name} is of type {types[name]}, not {expected_type}", "NAME"
+        advice = f"`thaiyyal-node connections set {new} --type {expected_type}` makes one."
+        self.obstacles.append(ValidationFinding(path, text, "connection_missing", advice))
+
+    def _check_module(self, name: str, path: str, workers: Sequence[CandidateWorker]) -> None:
+        """At level 2 a node loads a workflow whole or not at all, whichever of its steps it is given. The leader plans
+        it: at level 1 it takes what it does not know for a write, which only for a pure step gives another plan."""
+        leader, is_whole = self._cluster.leader, self._plan.level == 2
+        is_pure = any(capabilities.step_types.get(name) == "pure" for capabilities in self._cluster.means)
+        nodes = {worker.id: worker for worker in workers}
+        is_labelled = bool(self._plan.definition.required_labels)  # then the leader plans without modules
+        if leader is not None and (is_whole or is_pure) and not is_labelled:
+            nodes[leader.id] = leader
+        explanation = (
+            "the leader and every node that gets a step of this workflow need it"
+            if is_whole and not is_labelled
+            else "it is needed there"
+        )
+        advice = f"Start with `--load MODULE`: {explanation}."
+        missing = ValidationFinding(
+            path, f"the Python step is not loaded on {{where}}: {name}", "module_missing", advice
+        )
+        self._check_workers(
+            list(nodes.values()),
+            lambda capabilities: iter(() if name in capabilities.step_types else [missing]),
+        )
+
+    def _check_secret(
+        self, name: str, location: ValidationFinding, workers: Sequence[CandidateWorker]
+    ) -> None:
+        if name not in self._cluster.secrets and name not in self._cluster.links:
+            self.obstacles += self._secret_findings(name, location, None)
+        else:
+            self._check_workers(
+                workers, lambda capabilities: self._secret_findings(name, location, capabilities)
+            )
+
+    def _secret_findings(
+        self, name: str, location: ValidationFinding, capabilities: WorkerCapabilities | None
+    ) -> Iterator[ValidationFinding]:
+        master = self._cluster.secrets.get(name)
+        if (store := self._cluster.links.get(name)) is not None:
+            if capabilities is not None and {"*", self._cluster.tenant}.isdisjoint(
+                capabilities.stores.get(store, ())
+            ):
+                text = (
+                    f"the secret {name} is linked to the store {store}, which the tenant has not on {{where}}"
+                )
+                advice = "Start with `--secret-stores FILE` that declares it."
+                yield replace(location, message=text, code="store_unknown", advice=advice)
+        elif master is None:
+            advice = f"`thaiyyal-node secret set {name}` keeps one."
+            yield replace(
+                location, message=f"there is no secret {name}", code="secret_missing", advice=advice
+            )
+        elif capabilities is not None and master not in capabilities.masters:
+            text = f"the secret {name} cannot be opened on {{where}}"
+            yield replace(location, message=text, code="key_missing", advice=_MASTER_KEY_ADVICE)
+
+    def _http_findings(self, step: Step, capabilities: WorkerCapabilities) -> Iterator[ValidationFinding]:
+        path, data, rules = f"nodes[{step.index}].data", step.data or {}, capabilities.address_rules()
+        url, name, named = data.get("url"), data.get("client"), None
+        if not rules.allow_http:
+            advice = "Start with `--allow-http`, or give the step the queue of a worker that has it."
+            yield ValidationFinding(
+                f"{path}.url", "requests are not allowed on {where}", "http_not_allowed", advice
+            )
+        if type(url) is not str or has_template(name):
+            return
+        if name is not None:
+            if self._cluster.connections.get(name) == HTTP:
+                return  # `connections test` judges its address, for which it may have an allowance
+            client = capabilities.clients.get(name)
+            if client is None:
+                known = (
+                    f", or name one of {', '.join(sorted(capabilities.clients)[:10])}"
+                    if capabilities.clients
+                    else ""
+                )
+                advice = (
+                    f"`thaiyyal-node connections set {shlex.quote(name[:100])} --type http` makes one. "
+                    f"Or: Start with `--http-clients FILE` that has it{known}."
+                )
+                text = f"no such HTTP client is known on {{where}}: {name[:80]}"
+                yield ValidationFinding(f"{path}.client", text, "http_client_unknown", advice)
+                return
+            named = NamedClient(client.base_url)
+            for secret in client.secrets:
+                yield from self._secret_findings(
+                    secret, ValidationFinding(f"{path}.client", "", ""), capabilities
+                )
+        if self._plan.level == 2 and has_template(url):
+            origin = _ORIGIN.match(url)
+            if named is None and origin is None:
+                return
+            url = "" if named is not None or origin is None else origin[1]
+        try:
+            url = request_url_of({"url": url}, named) if self._plan.level == 2 else url
+            check_url(url, rules)
+        except StepFailed as error:
+            yield ValidationFinding(f"{path}.url", str(error), "url_refused")
+        except UrlRefused as error:
+            reason = re.sub(r" \(set allow_\w+=true to permit\)", "", refusal_without_secrets(error, url))
+            text = f"the address is refused on {{where}}: {reason}"
+            yield ValidationFinding(f"{path}.url", text, "url_refused", _allow_url_advice(url, rules))
+
+
+_MASTER_KEY_ADVICE: Final = "Start with the `--master-key-file` that the other nodes have."
+
+
+def _missing_field_findings(
+    step: PythonStep, capabilities: WorkerCapabilities
+) -> Iterator[ValidationFinding]:
+    if lacks := step.missing_fields(capabilities):
+        text = f"on {{where}}, step type {step.name} needs {', '.join(lacks)}"
+        yield ValidationFinding(f"{step.path}.data", text, "fields_missing", "Give it in the step's data.")
+
+
+def _allow_url_advice(url: str, rules: Settings) -> str:
+    for change, option in _ALLOW_OPTIONS:
+        try:
+            check_url(url, replace(rules, **change))
+        except UrlRefused:
+            continue
+        return f"Start with {f'`{option}`' if option[0] == '-' else option}, or take another address."
+    return "Take another address, such as https://example.com/path."

@@ -1,0 +1,273 @@
+"""A workflow, checked as the cluster would start it at this moment for this caller: nothing is started or stored."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from node.api.requests.bodies import without_lone_surrogates
+from node.api.server import Call
+from node.api.shared.queries import GetWorkflow
+from node.authorization.evaluator import CLUSTER, PolicyResource
+from node.authorization.permissions import Permission
+from node.coordinator.payload_validation import CheckReport, problems_max
+from node.coordinator.state.resources.workflows import LABELS_LEVEL
+from node.errors import (
+    AgreementNeeded,
+    Forbidden,
+    LoginTooOld,
+    NotFound,
+    NotLeader,
+    ThaiyyalError,
+    Unavailable,
+)
+from node.features.workflows.validation.locations import PartialWorkflow, ValidationFinding, locate_problem
+from node.features.workflows.validation.obstacles import ObstacleChecker
+from node.features.workflows.validation.queries import ClusterReadiness, GetClusterReadiness
+from node.language.definition import Definition
+from node.language.inputs import describe_mismatch
+from node.language.plan import Plan
+from node.language.policies.node_labels import placeholder_step_type
+from node.language.steps.base import Step, StepType
+from node.language.v2.child_workflows import static_child_target, static_workflow_id
+from node.language.v2.shapes import has_template
+from thaiyyal.api.workflows.names import LIVE, VersionPin
+
+children_max: Final = 50
+"""Registered workflows that one check looks into."""
+
+
+@dataclass
+class PreflightResult:
+    """`report`: of the workflow by itself, whose problems `faults` has at their innermost places."""
+
+    report: CheckReport
+    faults: list[ValidationFinding]
+    obstacles: list[ValidationFinding] = field(default_factory=list)
+    unchecked: list[ValidationFinding] = field(default_factory=list)
+    warnings: list[ValidationFinding] = field(default_factory=list)  # beside those of `report`
+
+
+async def run_preflight(call: Call, payload: bytes) -> PreflightResult:
+    """Never raises for what is in the payload, nor for what the leader answers."""
+    try:
+        cluster = await call.call_leader(GetClusterReadiness())
+    except ThaiyyalError as error:
+        result, _ = await asyncio.to_thread(_check_definition, call, payload, {})
+        if isinstance(error, Unavailable | NotLeader):
+            advice = "`thaiyyal-node doctor` says why."
+            result.obstacles.append(
+                ValidationFinding("", "no leader answers at present", "unavailable", advice)
+            )
+        else:
+            result.unchecked.append(
+                ValidationFinding("", f"the cluster is not checked: {error.message}", error.code)
+            )
+        return result
+    names_nodes = await _refusal(call, Permission.CLUSTER, CLUSTER) is None
+    result, _ = await _Preflight(call, cluster, names_nodes).check(payload, is_inline=True)
+    try:
+        await call.check_inline_workflow()
+    except Forbidden as error:
+        result.obstacles.insert(0, _refusal_finding("", error))
+    if cluster.is_full:
+        result.obstacles.insert(
+            0, ValidationFinding("", "the cluster's disk is full", "storage_full", "Free some space.")
+        )
+    del result.obstacles[problems_max:], result.unchecked[problems_max:]
+    return result
+
+
+class _Preflight:
+    """Of one workflow and of those that it starts."""
+
+    def __init__(self, call: Call, cluster: ClusterReadiness, names_nodes: bool) -> None:
+        self._call = call
+        self._cluster = cluster
+        self._names_nodes = names_nodes
+        package_steps = call.node.catalog.known.newest("steps")
+        self._remote_step_types = {
+            name: placeholder_step_type(name, effect)
+            for capabilities in cluster.means
+            for name, effect in capabilities.step_types.items()
+            if name not in package_steps
+        }
+        self._children: dict[
+            tuple[str, VersionPin], tuple[PreflightResult, Plan | None] | ThaiyyalError | None
+        ] = {}
+
+    async def check(self, payload: bytes, *, is_inline: bool = False) -> tuple[PreflightResult, Plan | None]:
+        result, plan = await asyncio.to_thread(self._check_steps, payload)
+        for step in plan.definition.steps if plan is not None and plan.level == 2 else ():
+            if step.type == "sub_workflow":
+                await self._check_child(
+                    step, result, needs_permission=is_inline and bool(self._call.caller.asks)
+                )
+        return result, plan
+
+    def _check_steps(self, payload: bytes) -> tuple[PreflightResult, Plan | None]:
+        result, plan = _check_definition(self._call, payload, self._remote_step_types)
+        if plan is not None:
+            checker = ObstacleChecker(plan, self._cluster, names_nodes=self._names_nodes)
+            result.obstacles, result.unchecked, result.warnings = (
+                checker.obstacles,
+                checker.unchecked,
+                checker.warnings,
+            )
+            for step in plan.definition.steps:
+                name = str((step.raw or {}).get("step")) if step.type == "task" else step.type
+                if (
+                    name in self._remote_step_types
+                    and plan.definition.step_types.get(name) is self._remote_step_types[name]
+                ):
+                    text = f"the fields of {name} are not checked: the node that was asked has not loaded it"
+                    result.unchecked.append(
+                        ValidationFinding(f"nodes[{step.index}].type", text, "module_elsewhere")
+                    )
+        return result, plan
+
+    async def _check_child(self, step: Step, result: PreflightResult, *, needs_permission: bool) -> None:
+        """`is_judged`: rules are asked about it, as they are when a workflow is sent along or registered."""
+        data, path = step.raw or {}, f"nodes[{step.index}].data"
+        name, location = static_workflow_id(str(data["workflow_id"])), f"{path}.workflow_id"
+        if name is None:
+            if needs_permission:
+                text = "its name is computed: rules must let you start every workflow that it may be"
+                result.unchecked.append(ValidationFinding(location, text, "name_computed"))
+            return
+        refusal = (
+            await _refusal(self._call, Permission.START, PolicyResource("Workflow", name))
+            if needs_permission
+            else None
+        )
+        if refusal is not None:
+            result.obstacles.append(_refusal_finding(location, refusal))
+            return
+        try:
+            called = static_child_target(data)
+        except ValueError as error:
+            result.obstacles.append(
+                ValidationFinding(location, str(error), "workflow_missing", "Correct the name.")
+            )
+            return
+        pin = None if called is None else called[1] or LIVE  # None: any version stands for the workflow
+        if isinstance(pin, str) and self._cluster.level < LABELS_LEVEL:
+            pin = None
+        found = await self._child(name, pin)
+        if isinstance(found, NotFound):
+            if pin is not None and isinstance(await self._child(name, None), tuple):
+                text, location, advice = (
+                    f"{name} has no {'version' if isinstance(pin, int) else 'label'} {pin}",
+                    location if data.get("version") is None else f"{path}.version",
+                    "Name one that it has.",
+                )
+            else:
+                hidden = ", or it is not for you to see" if self._call.caller.asks else ""
+                text, advice = f"no workflow {name[:200]} is registered{hidden}", "Save one under this id."
+            result.obstacles.append(ValidationFinding(location, text, "workflow_missing", advice))
+        elif isinstance(found, ThaiyyalError):
+            result.unchecked.append(
+                ValidationFinding(location, f"{name[:200]} is not checked: {found.message}", found.code)
+            )
+        elif found is not None:
+            inner, plan = found
+            for first in (*inner.faults, *inner.obstacles)[:1]:
+                text = f"{name} would not run{_step_at(first.path, plan)}: {first.message}"
+                result.obstacles.append(ValidationFinding(location, text, first.code, first.advice))
+            result.warnings += [
+                ValidationFinding(location, f"in {name}, {first.message}", first.code)
+                for first in inner.warnings[:1]
+            ]
+            if plan is not None and called is not None:
+                result.obstacles += _input_findings(
+                    f"{path}.inputs", data.get("inputs"), name, plan.definition
+                )
+
+    async def _child(
+        self, name: str, version: VersionPin
+    ) -> tuple[PreflightResult, Plan | None] | ThaiyyalError | None:
+        """None: it is being looked at, as it starts itself."""
+        key = name, version
+        if key in self._children:
+            return self._children[key]
+        if len(self._children) >= children_max:
+            return ThaiyyalError(f"a check looks into {children_max} workflows")
+        self._children[key] = None
+        try:
+            view = await self._call.call_leader(GetWorkflow(name, version))
+            self._children[key] = await self.check(view.payload or b"{}")
+        except ThaiyyalError as error:
+            self._children[key] = error
+        return self._children[key]
+
+
+def _check_definition(
+    call: Call, payload: bytes, elsewhere: Mapping[str, StepType]
+) -> tuple[PreflightResult, Plan | None]:
+    """With the plan of as much of it as loads."""
+    report = call.node.check(payload, elsewhere=elsewhere, packages=call.node.catalog.known)
+    plan, problems = report.plan, list(report.problems)
+    faults = [ValidationFinding(problem.path, problem.message, problem.code) for problem in problems]
+    if any(problem.path for problem in problems) and (tree := _parse_version_2(payload)) is not None:
+        if not report.loads:
+            rest = PartialWorkflow(tree, problems)
+            second = call.node.check(
+                json.dumps(rest.tree).encode(), elsewhere=elsewhere, packages=call.node.catalog.known
+            )
+            plan = second.plan
+            problems += rest.original_problems(second.problems) if second.loads else ()
+        faults = [fault for problem in problems for fault in locate_problem(problem, tree)][:problems_max]
+    return PreflightResult(report, faults), plan
+
+
+def _parse_version_2(payload: bytes) -> dict[str, Any] | None:
+    try:
+        tree = json.loads(without_lone_surrogates(payload))
+    except (ValueError, RecursionError):
+        return None
+    return (
+        tree
+        if isinstance(tree, dict) and type(tree.get("language")) is int and tree["language"] == 2
+        else None
+    )
+
+
+def _input_findings(path: str, given: Any, name: str, child: Definition) -> Iterator[ValidationFinding]:
+    """Without `inputs` a child gets what the step does, which is not known here."""
+    if not isinstance(given, dict):
+        return
+    for spec in child.inputs.values():
+        value = given.get(spec.name)
+        if spec.name not in given and spec.required and not spec.has_default:
+            yield ValidationFinding(
+                path, f"{name} requires the input {spec.name}", "inputs_invalid", "Give it here."
+            )
+        elif type(value) in (str, int, float, bool) and not has_template(value):
+            refusal = describe_mismatch(spec, value)
+            if refusal:
+                yield ValidationFinding(f"{path}.{spec.name}", f"for {name} it {refusal}", "inputs_invalid")
+
+
+def _step_at(path: str, plan: Plan | None) -> str:
+    steps = plan.definition.steps if plan is not None else ()
+    return next((f" at its step {step.id}" for step in steps if path.startswith(f"nodes[{step.index}]")), "")
+
+
+async def _refusal(call: Call, permission: Permission, resource: PolicyResource) -> Forbidden | None:
+    try:
+        await call.check(permission, resource)
+    except Forbidden as error:
+        return error
+    return None
+
+
+def _refusal_finding(path: str, error: Forbidden) -> ValidationFinding:
+    advice = "Ask an admin, or have somebody start it who may."
+    if isinstance(error, AgreementNeeded):
+        advice = "A start waits until they have agreed."
+    elif isinstance(error, LoginTooOld):
+        advice = "Log in afresh."
+    return ValidationFinding(path, error.message, error.code, advice)

@@ -1,0 +1,97 @@
+"""What the leader knows of how a start would go at present."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from node.cluster.rpc.queries import Query
+from node.coordinator.oversized_steps import MemberResources, member_resources_of
+from node.coordinator.state.resources.connections import types_in
+from node.coordinator.state.resources.vault import links_in
+from node.identity.master_keys import ID_BYTES
+from node.tenants import own_tenant
+from node.worker.capabilities import WorkerCapabilities
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class CandidateWorker(Struct, frozen=True, array_like=True):
+    """A node that is given steps. `means`: where `Situation.means` has its own; earlier releases tell none."""
+
+    id: str
+    queues: list[str] | None  # None: all
+    labels: dict[str, str]
+    means: int | None
+    rests: bool = False  # it lives, and is paused or draining, or its region is drained
+    lacks: dict[str, str] = {}  # packages by their pins, each with the reason
+
+
+class ClusterReadiness(Struct, frozen=True, array_like=True, kw_only=True):
+    """For one tenant. It names nodes: not all of it is for every caller."""
+
+    takers: list[CandidateWorker]
+    means: list[WorkerCapabilities]  # each once: most nodes are started alike
+    leader: CandidateWorker | None
+    level: int
+    levels: dict[str, int]  # what the members speak
+    paused_queues: list[str]
+    secrets: dict[str, str]  # each with the id of the master key that opens it
+    encrypted_by: list[str] = msgspec.field(name="sealed_by")  # master keys that open the tenant's values
+    is_full: bool  # the leader's store cannot be written
+    requires_sandbox: bool = msgspec.field(
+        default=False, name="has_walls"
+    )  # the tenant's Python steps run behind them
+    links: dict[str, str] = {}  # secrets that live outside, each with the name of its store
+    tenant: str = ""
+    connections: dict[str, str] = {}  # each with its type
+    rooms: list[MemberResources] = []  # for steps with `resources`
+
+
+class GetClusterReadiness(Query[ClusterReadiness], frozen=True):
+    """For the caller's tenant."""
+
+    method = "engine.situation"
+    asked_by = "any node"
+
+    async def execute(self, leader: Coordinator) -> ClusterReadiness:
+        state, members = leader.state, leader.state.membership.members
+        capabilities: list[WorkerCapabilities] = []
+        workers: list[CandidateWorker] = []
+        own = None
+        for worker in leader.leader.scheduler.workers.values():
+            member = members.get(worker.id)
+            if worker.capabilities is not None and worker.capabilities not in capabilities:
+                capabilities.append(worker.capabilities)
+            candidate = CandidateWorker(
+                worker.id,
+                None if worker.queues is None else sorted(worker.queues),
+                worker.labels,
+                None if worker.capabilities is None else capabilities.index(worker.capabilities),
+                worker.is_drained or (member is not None and (member.draining or member.paused is not None)),
+                {pin: why for pin in state.packages if (why := worker.why_lacks_package(pin))},
+            )
+            own = candidate if worker.is_local else own
+            if worker.slots > 0:
+                workers.append(candidate)
+        vault_rows = state.vault.of_tenant(own_tenant())
+        rows = {key: row.value[:ID_BYTES].hex() for key, row in vault_rows.items()}
+        return ClusterReadiness(
+            takers=workers,
+            means=capabilities,
+            leader=own,
+            level=leader.cluster_level(),
+            levels={id: member.level for id, member in members.items()},
+            paused_queues=list(state.paused_queues),
+            secrets={name: master for (kind, name), master in rows.items() if kind == "secret"},
+            encrypted_by=sorted({master for (kind, _), master in rows.items() if kind == "key"}),
+            is_full=leader.storage_problem is not None,
+            requires_sandbox=leader.leader.dispatcher.sandbox_rules.has_sandbox(state.rights, own_tenant()),
+            links={name: reference.partition(":")[0] for name, reference in links_in(vault_rows).items()},
+            tenant=own_tenant(),
+            connections=types_in(vault_rows),
+            rooms=member_resources_of(members.values()),
+        )

@@ -1,0 +1,123 @@
+"""Signed heads: a node says with its own key what the hash of a chain is at some record.
+
+The signature is ECDSA (P-256, SHA-256) over the canonical JSON text of the `Head`. With it goes the node's certificate,
+which the cluster's CA has signed, so the CA certificate is all that a reader needs.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+import msgspec
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from msgspec import Struct
+
+from node.identity.authority import certificate_node_id, read_certificate, read_key
+from node.identity.identity import NodeIdentity
+
+AUDIT: Final = "audit"
+"""The chain of the audit log. That of an execution's history is `execution:ID`."""
+FORMAT: Final = "thaiyyal-chain-1"
+
+
+class HashChainHead(Struct, frozen=True):
+    """Where a chain stands. Fields are signed in this order."""
+
+    format: str
+    cluster: str
+    chain: str
+    number: int
+    """Of the last record that `hash` covers."""
+    hash: str
+    node: str
+    at: int
+    """Wall time of the signature in milliseconds since 1970."""
+
+
+class SignedHead(Struct, frozen=True):
+    """A head with its proof."""
+
+    head: HashChainHead
+    signature: str
+    """base64, DER"""
+    certificate: str
+    """PEM"""
+
+
+class SignedHeadInvalid(Exception):
+    """The text says what is wrong with a seal."""
+
+
+_text_of: Final = msgspec.json.Encoder().encode
+
+
+class ChainSigner:
+    """Seals with one node's key. Make a new one when the node has a new certificate."""
+
+    def __init__(self, *, node_id: str, cluster_id: str, certificate: bytes, key: bytes) -> None:
+        """`certificate` and `key`: PEM. Raises ValueError."""
+        self._node_id = node_id
+        self._cluster_id = cluster_id
+        self._certificate = certificate.decode("ascii")
+        self._key = read_key(key)
+
+    def sign(self, chain: str, number: int, hash: bytes, *, wall: float) -> SignedHead:
+        """Takes some 50 µs."""
+        at = int(wall * 1000)
+        head = HashChainHead(FORMAT, self._cluster_id, chain, number, hash.hex(), self._node_id, at)
+        signature = self._key.sign(_text_of(head), ec.ECDSA(SHA256()))
+        return SignedHead(head, base64.b64encode(signature).decode("ascii"), self._certificate)
+
+
+def signer_of(identity: NodeIdentity) -> ChainSigner:
+    """A node seals with the key of its certificate."""
+    return ChainSigner(
+        node_id=identity.node_id,
+        cluster_id=identity.cluster_id,
+        certificate=identity.node_cert,
+        key=identity.node_key,
+    )
+
+
+def verify_signed_head(signed_head: SignedHead, authorities: Sequence[x509.Certificate]) -> None:
+    """Was this signed by a node of a cluster with one of these CA certificates? Raises SealInvalid."""
+    head = signed_head.head
+    try:
+        certificate = read_certificate(signed_head.certificate.encode())
+        signature = base64.b64decode(signed_head.signature, validate=True)
+    except (ValueError, binascii.Error, x509.InvalidVersion) as error:
+        raise SignedHeadInvalid(f"its certificate or signature cannot be read: {error}") from error
+    if not any(_issued(certificate, authority) for authority in authorities):
+        raise SignedHeadInvalid(
+            "the certificate in it was not issued by the given CA: another cluster's, or forged"
+        )
+    if certificate_node_id(certificate) != head.node:
+        raise SignedHeadInvalid(f"it names node {head.node!r}, and has the certificate of another one")
+    try:
+        signed_at = datetime.fromtimestamp(head.at // 1000, UTC)  # certificates know whole seconds
+    except (ValueError, OverflowError, OSError):
+        raise SignedHeadInvalid("its time is in no calendar") from None
+    if not certificate.not_valid_before_utc <= signed_at <= certificate.not_valid_after_utc:
+        raise SignedHeadInvalid(f"it is of {signed_at:%Y-%m-%d}, when its certificate was not valid")
+    key = certificate.public_key()
+    if not isinstance(key, ec.EllipticCurvePublicKey):
+        raise SignedHeadInvalid("its certificate is not for a key of ECDSA")
+    try:
+        key.verify(signature, _text_of(head), ec.ECDSA(SHA256()))
+    except InvalidSignature:
+        raise SignedHeadInvalid("its signature does not fit what it says") from None
+
+
+def _issued(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True

@@ -1,0 +1,67 @@
+"""Ids of removed nodes, kept over restarts: nobody can be asked for them in a node's first moments, and a worker has no
+other list.
+
+Only ids whose certificates may still hold are worth keeping; the leader tells no others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+log = logging.getLogger(__name__)
+
+FILE: Final = "removed.json"
+REMOVED_NODES_MAX: Final = 10_000
+"""As many as a leader tells (`trust_wire.REMOVED_MAX`); when there are more, those told of longest ago are dropped."""
+
+
+class RemovedNodeStore:
+    """Owner of the file. A file that cannot be read is an empty one: the next word of the leader makes it anew."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._path = data_dir / FILE
+        self.ids = _read(self._path)
+
+    async def add(self, removed: Sequence[str]) -> None:
+        """Remember these as well; durable when it returns. Raises OSError."""
+        if set(removed) <= set(self.ids):
+            return
+        ids = tuple(dict.fromkeys((*removed, *self.ids)))[:REMOVED_NODES_MAX]
+        await asyncio.to_thread(_write, self._path, ids)
+        self.ids = ids
+
+
+def _read(path: Path) -> tuple[str, ...]:
+    try:
+        found = json.loads(path.read_text())
+    except FileNotFoundError:
+        return ()
+    except (OSError, ValueError) as error:
+        log.warning(
+            "the list of removed nodes cannot be read; a leader will tell it again",
+            extra={"event": "security.removed_unread", "path": str(path), "error": str(error)},
+        )
+        return ()
+    ids = found if isinstance(found, list) else []
+    return tuple(node_id for node_id in ids if isinstance(node_id, str))[:REMOVED_NODES_MAX]
+
+
+def _write(path: Path, ids: Sequence[str]) -> None:
+    temporary = path.with_suffix(".tmp")
+    with open(temporary, "w", encoding="utf-8") as file:
+        json.dump(ids, file)
+        file.write("\n")
+        file.flush()
+        os.fsync(file.fileno())
+    os.replace(temporary, path)
+    directory = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)

@@ -1,0 +1,169 @@
+"""TLS between nodes: version 1.3 only, both sides with certificates of the cluster's own CA.
+
+A host name proves nothing here (nodes move, and are called by address); the certificate's node id does. So
+`check_hostname` is off and the caller compares `peer_node_id` with whom it meant to reach.
+
+The server's side asks for a certificate without insisting, because a node that wants to join has none yet: one of
+another CA is refused in the handshake, a missing one by whoever needs it (`Mesh.caller_id`). Sessions are not
+resumed: every connection is a full handshake, in which dates are checked again.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Iterable
+from typing import Final, NamedTuple, cast
+
+from node.descriptors import open_memory
+from node.identity.authority import role_of, single_node_id
+from node.identity.identity import NodeIdentity
+from node.identity.node_roles import NodeRole
+
+# OpenSSL's X509_V_ERR_… that have a plain cause
+_NOT_YET_VALID: Final = 9
+_EXPIRED: Final = 10
+_UNKNOWN_CA: Final = (7, 18, 19, 20, 21)
+
+
+class PeerName(NamedTuple):
+    """Who the other side of a connection is, as its certificate says."""
+
+    node_id: str
+    role: NodeRole
+
+
+def server_context(identity: NodeIdentity) -> ssl.SSLContext:
+    """For the cluster port. Connections without a certificate get in, and only as far as joining goes."""
+    context = _context(ssl.PROTOCOL_TLS_SERVER, identity)
+    context.verify_mode = ssl.CERT_OPTIONAL
+    context.num_tickets = 0
+    return context
+
+
+def client_context(identity: NodeIdentity) -> ssl.SSLContext:
+    """For calls to other nodes. The caller compares `peer_node_id` with the node it wants."""
+    context = _context(ssl.PROTOCOL_TLS_CLIENT, identity)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_REQUIRED
+    return context
+
+
+def joining_context(ca_cert: bytes | None) -> ssl.SSLContext:
+    """For a node that has no certificate yet. Without a CA certificate it trusts anybody: only to fetch one."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    if ca_cert is None:
+        context.verify_mode = ssl.CERT_NONE
+    else:
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.load_verify_locations(cadata=ca_cert.decode("ascii"))
+    return context
+
+
+def peer_name(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> PeerName | None:
+    """Whom the verified certificate of the other side names; None without a certificate, or without TLS."""
+    certificate = ssl_object.getpeercert() if ssl_object is not None else None
+    if not certificate:
+        return None
+    names = cast(Iterable[tuple[str, str]], certificate.get("subjectAltName", ()))
+    uris = [value for kind, value in names if kind == "URI"]
+    node_id = single_node_id(uris)
+    return None if node_id is None else PeerName(node_id, role_of(uris))
+
+
+def peer_node_id(ssl_object: ssl.SSLObject | ssl.SSLSocket | None) -> str | None:
+    """The id alone."""
+    name = peer_name(ssl_object)
+    return None if name is None else name.node_id
+
+
+def explain_tls_error(error: BaseException, address: str) -> str | None:
+    """One line for people: why TLS with `address` failed and what to do. None when it was not TLS that failed.
+
+    `error` may be aiohttp's wrapper or an error with the TLS error as its cause.
+    """
+    cause = _tls_cause(error)
+    if cause is None:
+        return None
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        if cause.verify_code == _EXPIRED:
+            return (
+                f"the certificate of the node at {address} has expired (or this machine's clock is ahead): replace "
+                "that node by a new one that joins with a token"
+            )
+        if cause.verify_code == _NOT_YET_VALID:
+            return f"the certificate of the node at {address} is not valid yet: set this machine's clock"
+        if cause.verify_code in _UNKNOWN_CA:
+            return f"the node at {address} belongs to another cluster: its certificate is not from this cluster's CA"
+        return f"the certificate of the node at {address} is refused: {cause.verify_message}"
+    reason = str(getattr(cause, "reason", None) or cause).upper()
+    if "CERTIFICATE_EXPIRED" in reason:
+        return (
+            f"the node at {address} refuses this node's certificate: it has expired (or that machine's clock is "
+            "ahead); replace this node by a new one that joins with a token"
+        )
+    if "UNKNOWN_CA" in reason:
+        return f"the node at {address} belongs to another cluster: it does not know the CA of this node's certificate"
+    if "BAD_CERTIFICATE" in reason or "CERTIFICATE_UNKNOWN" in reason:
+        return f"the node at {address} refuses this node's certificate"
+    if "PROTOCOL_VERSION" in reason or "UNSUPPORTED_PROTOCOL" in reason:
+        return f"{address} does not speak TLS 1.3, which nodes require"
+    if _is_plain(reason):
+        return (
+            f"{address} does not speak TLS: is it a cluster port, and was that node started with --insecure?"
+        )
+    return f"TLS with {address} failed: {reason}"
+
+
+def is_another_cluster(error: BaseException) -> bool:
+    """Is what answered a node under another CA, or one that does not know ours?"""
+    cause = _tls_cause(error)
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        return cause.verify_code in _UNKNOWN_CA
+    return cause is not None and "UNKNOWN_CA" in str(getattr(cause, "reason", None) or cause).upper()
+
+
+def speaks_no_tls(error: BaseException) -> bool:
+    """Is what answered certainly no TLS: plain HTTP, or another protocol? That does not pass by itself."""
+    cause = _tls_cause(error)
+    return cause is not None and _is_plain(str(getattr(cause, "reason", None) or cause).upper())
+
+
+def _is_plain(reason: str) -> bool:
+    return "WRONG_VERSION_NUMBER" in reason or "HTTP_REQUEST" in reason or "RECORD_LAYER" in reason
+
+
+def _tls_cause(error: BaseException) -> ssl.SSLError | None:
+    seen: BaseException | None = error
+    for _ in range(8):  # causes are a short chain; a cycle must not hang us
+        if seen is None:
+            return None
+        # aiohttp's wrapper of a certificate's error claims to be one itself, without its fields
+        inner = getattr(seen, "certificate_error", None) or getattr(seen, "os_error", None) or seen
+        if isinstance(inner, ssl.SSLError):
+            return inner
+        seen = seen.__cause__ or seen.__context__
+    return None
+
+
+def _context(protocol: int, identity: NodeIdentity) -> ssl.SSLContext:
+    context = ssl.SSLContext(protocol)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    trusted = b"".join((identity.ca_cert, *identity.also_trusted))
+    context.load_verify_locations(cadata=trusted.decode("ascii"))
+    load_chain(context, identity.node_cert + identity.chain + identity.node_key)
+    return context
+
+
+def load_chain(context: ssl.SSLContext, pem: bytes) -> None:
+    """A certificate, its chain and its key. `ssl` reads keys from files only: one in memory, that has no name and is
+    gone when this returns."""
+    descriptor = open_memory("thaiyyal-node-key")
+    try:
+        with open(descriptor, "wb", closefd=False) as file:
+            file.write(pem)
+        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)

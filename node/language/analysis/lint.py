@@ -1,0 +1,370 @@
+"""What is odd about a workflow that loads and has a plan: warnings, for people who look before they run.
+
+At level 1 the original passes over all of this, so none of it may refuse a payload. At level 2 the loader and the
+planner refuse what cannot work; what is left here can work, and hardly does what was meant.
+
+Nothing here runs anything. Every finding has its place, as problems have.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from difflib import get_close_matches
+from itertools import islice
+from typing import Any, Final
+
+from node.language.analysis.references import ReferenceFinder
+from node.language.analysis.version_hints import version_warnings
+from node.language.classification.lint import check_classification
+from node.language.definition import Definition, FlowEdge, ValidationIssue
+from node.language.packages.lint import mistyped_fields, unknown_results
+from node.language.plan import Plan
+from node.language.policies.node_labels import read_declared_labels
+from node.language.policies.placement import FIELDS as PLACE_FIELDS
+from node.language.steps.base import Step
+from node.language.steps.registry import LEVEL1
+from node.language.v2.child_workflows import check_child_names
+from node.language.v2.formats.lint import check_format_steps
+from node.language.v2.lint.checks import (
+    check_approvals_in_loops,
+    check_branch_merges,
+    check_hyphenated_names,
+    check_ineffective_fields,
+    check_missing_input,
+    check_misspelled_inputs,
+    check_null_templates,
+    check_policy_keys,
+    check_signed_links,
+    check_time_literals,
+    check_url_templates,
+)
+from node.language.v2.lint.fact_checks import check_facts
+from node.language.v2.lint.type_checks import strings_used_as_numbers
+from node.language.v2.step_types import SHAPES
+
+findings_max: Final = 100
+
+_PORTS_LEVEL1: Final[Mapping[str, frozenset[str]]] = {
+    **dict.fromkeys(set(LEVEL1), frozenset()),
+    "condition": frozenset({"true", "false"}),
+}
+"""Ports that a type of level 1 can take, by the shape of its results; types that pass a value on may take any."""
+_ANY_PORT: Final = frozenset(
+    {"visualization", "renderer", "http", "expression", "parse", "extract", "switch"}
+)
+
+_NEEDS_INPUT: Final = frozenset(
+    {
+        "chunk", "compact", "extract", "filter", "find", "flat_map", "for_each", "format", "group_by", "join", "map",
+        "parallel", "parse", "partition", "reduce", "reverse", "sample", "schema_validator", "slice", "sort", "split",
+        "text_operation", "transform", "transpose", "unique", "visualization",
+    }
+)  # fmt: skip
+_NEEDS_INPUT_LEVEL1: Final = frozenset(
+    {"condition", "expression", "switch", "while_loop", "retry", "timeout", "try_catch"}
+)
+
+
+def lint_workflow(plan: Plan) -> list[ValidationIssue]:
+    """Warnings about a workflow, in the order of the payload, at most `findings_max`."""
+    definition = plan.definition
+    found = [
+        *_dead_ports(definition),
+        *_unreachable(definition),
+        *_check_missing_inputs(plan),
+        *_check_parameters(plan),
+        *islice(mistyped_fields(definition), findings_max),
+        *islice(unknown_results(definition), findings_max),
+        *_check_zero_timeouts(definition),
+        *_check_resources(plan),
+        *_check_misplaced_resources(definition),
+        *check_classification(plan),
+        *check_facts(plan),
+    ]
+    if plan.level == 1:
+        found += [*_late_references(plan), *_ignored_fields(definition), *_ignored_labels(definition)]
+        found += _ignored_placement(definition)
+        found[:0] = version_warnings(definition)
+    else:
+        found += [
+            *check_missing_input(plan),
+            *check_misspelled_inputs(plan),
+            *check_hyphenated_names(plan),
+            *check_null_templates(plan),
+            *strings_used_as_numbers(plan),
+            *check_ineffective_fields(plan),
+            *check_time_literals(plan),
+            *check_policy_keys(plan),
+            *check_url_templates(plan),
+            *check_signed_links(plan),
+            *check_approvals_in_loops(plan),
+            *check_branch_merges(plan),
+            *check_format_steps(plan),
+            *check_child_names(definition),
+        ]
+        found += _cache_races(plan)
+    return found[:findings_max]
+
+
+def _check_zero_timeouts(definition: Definition) -> Iterable[ValidationIssue]:
+    """0 is no word for "for ever" in a policy."""
+    for step in definition.steps:
+        for name in ("timeout_s", "schedule_to_start_s", "heartbeat_s"):
+            if step.policy is not None and getattr(step.policy, name) == 0:
+                text = f"0 leaves {step.id!r} no time, and it fails; leave {name} out to set no bound"
+                yield ValidationIssue(f"nodes[{step.index}].policy.{name}", text)
+
+
+def _check_resources(plan: Plan) -> Iterable[ValidationIssue]:
+    for each in plan.steps:
+        step, path = each.step, f"nodes[{each.step.index}].policy.resources"
+        if step.policy is None or (resources := step.policy.resources) is None:
+            continue
+        if (
+            resources.memory_max > resources.size.memory
+            and each.effect == "write"
+            and each.step_type is not None
+        ):
+            text = f"{step.id!r} may write, so it is not run again with more memory; put what it needs into memory"
+            yield ValidationIssue(f"{path}.memory_max", text)
+
+
+# --- what never runs ------------------------------------------------------------------------------------------
+
+
+def _can_take_port(step: Step, handle: str | None) -> bool:
+    """Whether an edge with this handle can ever be live behind this step."""
+    if handle is None:
+        return True
+    data = step.data or {}
+    if step.type == "switch":
+        return handle in {case.get("output_path") or "default" for case in data.get("cases") or ()} | {
+            "error"
+        }
+    if step.type in SHAPES and handle == "timeout" and "timeout" in (SHAPES[step.type].ports or ()):
+        return data.get("timeout") is not None
+    ports = _PORTS_LEVEL1.get(step.type)
+    return ports is None or step.type in _ANY_PORT or handle in ports
+
+
+def _is_dead_edge(definition: Definition, edge: FlowEdge, steps: Mapping[str, Step]) -> bool:
+    step = steps.get(edge.source)
+    if step is None or _can_take_port(step, edge.handle):
+        return False
+    # At level 2 the planner has refused unknown ports; only those are dead whose cause is missing.
+    return definition.level == 1 or edge.handle == "timeout"
+
+
+def _dead_ports(definition: Definition) -> Iterable[ValidationIssue]:
+    steps = {step.id: step for step in definition.steps}
+    for index, edge in enumerate(definition.edges):
+        if not _is_dead_edge(definition, edge, steps):
+            continue
+        step = steps[edge.source]
+        why = " (it has no timeout)" if definition.level == 2 else ""
+        text = f"{step.type} step {step.id!r} never takes the port {edge.handle!r}{why}"
+        yield ValidationIssue(f"edges[{index}].sourceHandle", text)
+
+
+def _unreachable(definition: Definition) -> Iterable[ValidationIssue]:
+    steps = {step.id: step for step in definition.steps}
+    waiting: dict[str, int] = {}
+    targets: dict[str, list[tuple[str, bool]]] = {}
+    for edge in definition.edges:
+        if edge.source in steps:
+            waiting[edge.target] = waiting.get(edge.target, 0) + 1
+            targets.setdefault(edge.source, []).append((edge.target, _is_dead_edge(definition, edge, steps)))
+    live = [step_id for step_id in steps if step_id not in waiting]
+    seen = set(live)
+    for step_id in live:
+        for target, is_dead in targets.get(step_id, ()):
+            if not is_dead and target not in seen:
+                seen.add(target)
+                live.append(target)
+    for step in definition.steps:
+        if step.id not in seen:
+            yield ValidationIssue(
+                f"nodes[{step.index}]", f"{step.id!r} never runs: no edge to it is ever taken"
+            )
+
+
+# --- what has no input ----------------------------------------------------------------------------------------
+
+
+def needs_input(step: Step, level: int) -> bool:
+    """Whether a step fails when no edge leads to it."""
+    data: Mapping[str, Any] = step.data or {}
+    if step.type == "cache":
+        return data.get("cache_op") == "set"
+    if step.type == "variable":
+        return data.get("var_op") == "set"
+    if step.type == "for_each" and level == 2:
+        return data.get("items") is None
+    return step.type in _NEEDS_INPUT or (level == 1 and step.type in _NEEDS_INPUT_LEVEL1)
+
+
+def _check_missing_inputs(plan: Plan) -> Iterable[ValidationIssue]:
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
+        edges, path = len(step.sources), f"nodes[{step.step.index}]"
+        if step.type == "operation" and edges > 2:
+            taken = " and ".join(repr(source) for source, _ in step.sources[:2])
+            if all(handle is None for _, handle in step.sources):  # of ports, some may be dead
+                text = f"{step.id!r} takes two inputs, {taken}; what comes by further edges is passed over"
+                yield ValidationIssue(path, text)
+        elif step.type == "operation" and edges < 2:
+            yield ValidationIssue(
+                path,
+                f"{step.id!r} fails: operation needs two inputs, and {'one' if edges else 'no'} edge leads here",
+            )
+        elif not edges and needs_input(step.step, plan.level):
+            yield ValidationIssue(
+                path, f"{step.id!r} fails: {step.type} needs an input, and no edge leads here"
+            )
+
+
+# --- steps in Python ------------------------------------------------------------------------------------------
+
+
+def _check_parameters(plan: Plan) -> Iterable[ValidationIssue]:
+    """Parameters of the user's functions that get nothing, and fields that no parameter gets."""
+    definition, hints = plan.definition, 0
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
+        own = definition.parameters_of(step.step)
+        if own is None:
+            continue
+        name, parameters = own
+        data, path = definition.fields_of(step.step)
+        if not isinstance(data, Mapping):
+            continue  # a template gives all of them
+        first = parameters.input_field
+        if first and step.sources and first in data:
+            text = f"passed over: {first!r} of {name} is what comes by the edge that leads to {step.id!r}"
+            yield ValidationIssue(f"{path}.{first}", text)
+        if first and not step.sources and first not in data and not parameters.input_optional:
+            text = (
+                f"{name} gets null for {first!r}: no edge leads to {step.id!r}, and its data has no {first!r}"
+            )
+            yield ValidationIssue(path, text)
+        known = [*parameters.fields, first] if first else parameters.fields
+        missing = [field for field in known if field not in data]
+        for field in data:
+            if field in known or field == "label" or field.startswith("_") or hints >= findings_max:
+                continue
+            hints += 1
+            suggestions = get_close_matches(field[:200], missing, n=1, cutoff=0.75)
+            if suggestions:
+                yield ValidationIssue(
+                    f"{path}.{field}", f"{name} has no parameter {field!r}; did you mean {suggestions[0]!r}?"
+                )
+            elif definition.level == 2 and not parameters.others:
+                yield ValidationIssue(f"{path}.{field}", f"passed over: {name} has no parameter {field!r}")
+
+
+# --- level 1 --------------------------------------------------------------------------------------------------
+
+
+def _late_references(plan: Plan) -> Iterable[ValidationIssue]:
+    """References order nothing at level 1: what has not run by then is not there."""
+    positions = {step.id: step.index for step in plan.steps}
+    finder = ReferenceFinder(positions)
+    for step in sorted(plan.steps, key=lambda step: step.step.index):
+        for name in sorted(finder.find(step.step)):
+            if positions[name] >= step.index:
+                text = f"reads node.{name}, which runs after this step: there is no result yet"
+                yield ValidationIssue(f"nodes[{step.step.index}].data", text)
+
+
+def _check_misplaced_resources(definition: Definition) -> Iterable[ValidationIssue]:
+    """Whoever writes `resources` there relies on a reservation."""
+    if b'"resources"' not in definition.canonical:
+        return
+    for index, node in enumerate(json.loads(definition.canonical, parse_int=float).get("nodes") or ()):
+        if isinstance(node, dict) and "resources" in node:
+            yield ValidationIssue(
+                f"nodes[{index}].resources",
+                "is passed over, and nothing is reserved: it belongs into `policy`",
+            )
+
+
+def _ignored_labels(definition: Definition) -> Iterable[ValidationIssue]:
+    if definition.limits.labels or b'"labels"' not in definition.canonical:
+        return
+    tree = json.loads(definition.canonical, parse_int=float)
+    if isinstance(tree.get("policy"), dict) and tree["policy"].get("labels"):
+        advice = (
+            'write "language": 1 beside `policy`'
+            if read_declared_labels(tree)
+            else "they must be an object of texts"
+        )
+        yield ValidationIssue("policy.labels", f"they are passed over, and any node runs the steps: {advice}")
+
+
+def _ignored_placement(definition: Definition) -> Iterable[ValidationIssue]:
+    if b'"region"' not in definition.canonical and b'"prefer"' not in definition.canonical:
+        return
+    policy = json.loads(definition.canonical, parse_int=float).get("policy")
+    for name in PLACE_FIELDS if isinstance(policy, dict) else ():
+        if policy.get(name) is not None:
+            advice = 'put it into the policy of each step, or write "language": 2'
+            yield ValidationIssue(
+                f"policy.{name}", f"passed over at language level 1, so steps run in any region: {advice}"
+            )
+
+
+def _ignored_fields(definition: Definition) -> Iterable[ValidationIssue]:
+    """Fields that nothing reads and whose name is nearly that of one that something reads."""
+    hints = 0
+    for step in definition.steps:
+        step_type = LEVEL1.get(step.type)
+        if step_type is None or not isinstance(step.raw, Mapping):
+            continue
+        known = [field.name for field in step_type.fields]
+        missing = [name for name in known if name not in step.raw]
+        for name in step.raw:
+            if name in known or name == "label" or name.startswith("_") or hints >= findings_max:
+                continue
+            hints += 1
+            suggestions = get_close_matches(name[:200], missing, n=1, cutoff=0.75)
+            if suggestions and suggestions[0].lower() != name.lower():
+                text = f"unknown field {name!r} is passed over; did you mean {suggestions[0]!r}?"
+                yield ValidationIssue(f"nodes[{step.index}].data.{name}", text)
+
+
+# --- level 2 --------------------------------------------------------------------------------------------------
+
+
+def _cache_races(plan: Plan) -> Iterable[ValidationIssue]:
+    """Two steps on one key of the cache, one of which changes it, with no path between them."""
+    touching: dict[str, list[tuple[int, bool]]] = {}
+    for step in plan.steps:
+        data: Mapping[str, Any] = step.step.data or {}
+        key = data.get("cache_key")
+        if step.type == "cache" and type(key) is str and "{{" not in key:
+            touching.setdefault(key, []).append((step.index, data.get("cache_op") != "get"))
+    if not touching:
+        return
+    before = _ancestors(plan)
+    for key, entries in touching.items():
+        touched = wrote = 0
+        for index, writes in entries:
+            conflicts = (touched if writes else wrote) & ~before[index]
+            if conflicts:
+                step, other = plan.steps[index], plan.steps[conflicts.bit_length() - 1]
+                text = f"no path orders this and {other.id!r}, which is on the same key {key!r} of the cache"
+                yield ValidationIssue(f"nodes[{step.step.index}]", text)
+            touched |= 1 << index
+            wrote |= 1 << index if writes else 0
+
+
+def _ancestors(plan: Plan) -> Sequence[int]:
+    """Bit set of the steps before each step, by edges; plan.steps is in an order of execution."""
+    positions = {step.id: step.index for step in plan.steps}
+    before = [0] * len(plan.steps)
+    incoming: dict[str, list[str]] = {}
+    for edge in plan.definition.edges:
+        incoming.setdefault(edge.target, []).append(edge.source)
+    for step in plan.steps:
+        for source in incoming.get(step.id, ()):
+            before[step.index] |= before[positions[source]] | 1 << positions[source]
+    return before

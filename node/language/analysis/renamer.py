@@ -1,0 +1,305 @@
+"""Other names for steps and inputs, wherever a workflow has them: at its nodes and edges, and in expressions as their
+own parsers read them. Texts, keys and longer names that only look so stay as they are.
+
+The workflow may be unfinished: nothing here asks whether it is valid.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from node.language.definition import ValidationIssue
+from node.language.errors import LimitExceeded
+from node.language.expressions.compiler import Compiler
+from node.language.expressions.references import referenced_step_ids
+from node.language.loading.type_inference import infer_type
+from node.language.v2.expressions.grammar import fields_read_in, references_in
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.templates import expression_spans
+from node.language.v2.facts import looks_like_facts
+from node.language.v2.step_types import SHAPES
+
+_NAME: Final = re.compile(r"[A-Za-z_$][A-Za-z0-9_$]*", re.ASCII)
+_LEVEL1_EXPRESSIONS: Final = ("expression", "condition")
+
+
+class RenameResult(NamedTuple):
+    """`left`: expressions that may still name a step by its old id, and why."""
+
+    workflow: dict[str, Any]
+    unresolved: list[ValidationIssue]
+
+
+class _CannotName(Exception):
+    """Expressions of level 1 have no form for the new id."""
+
+
+def with_steps_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> RenameResult:
+    """The workflow with new ids, all changed at once, also where results are pinned: `names` maps old ones to them."""
+    renamer = _StepRenamer(names, 2 if workflow.get("language") == 2 else 1)
+    changed = dict(workflow)
+    if isinstance(workflow.get("nodes"), list):
+        changed["nodes"] = [renamer.node(f"nodes[{at}]", node) for at, node in enumerate(workflow["nodes"])]
+    if isinstance(workflow.get("edges"), list):
+        changed["edges"] = [renamer.rename_fields(edge, "source", "target") for edge in workflow["edges"]]
+    if "facts" in changed:
+        changed["facts"] = renamer.facts(changed["facts"])
+    samples = workflow.get("_samples")
+    if isinstance(samples, dict) and isinstance(samples.get("results"), dict):
+        results = {names.get(step, step): value for step, value in samples["results"].items()}
+        changed["_samples"] = samples | {"results": results}
+    return RenameResult(changed, renamer.unresolved)
+
+
+def with_inputs_renamed(workflow: Mapping[str, Any], names: Mapping[str, str]) -> RenameResult:
+    """The workflow with new names of inputs, all changed at once, also where they are declared and pinned."""
+    nodes = workflow.get("nodes")
+    renamer = _InputRenamer(names, 2 if workflow.get("language") == 2 else 1, names_set_by(nodes))
+    changed = renamer.with_keys("policy", renamer.rename_declared_inputs(workflow))
+    if "subject" in changed:
+        changed["subject"] = renamer.subject("subject", changed["subject"])
+    if "facts" in changed:
+        changed["facts"] = renamer.facts(changed["facts"])
+    if "_samples" in changed:
+        changed["_samples"] = renamer.rename_declared_inputs(changed["_samples"])
+    if isinstance(nodes, list):
+        changed["nodes"] = [
+            renamer.with_keys(f"nodes[{at}].policy", renamer.with_data(f"nodes[{at}]", node))
+            for at, node in enumerate(nodes)
+        ]
+    return RenameResult(changed, renamer.unresolved)
+
+
+class _StepRenamer:
+    roots: tuple[str, ...] = ("node",)
+
+    def __init__(self, names: Mapping[str, str], level: int) -> None:
+        self.names = names
+        self.level = level
+        self.unresolved: list[ValidationIssue] = []
+
+    def rename_fields(self, item: Any, *fields: str) -> Any:
+        """An object with the new ids in these fields."""
+        if not isinstance(item, dict):
+            return item
+        return {
+            key: self.names.get(value, value) if key in fields and type(value) is str else value
+            for key, value in item.items()
+        }
+
+    def node(self, path: str, node: Any) -> Any:
+        return self.with_data(path, self.rename_fields(node, "id"))
+
+    def facts(self, given: Any) -> Any:
+        """The `facts` of a workflow, unless that is an editor's key."""
+        if self.level == 1 or not looks_like_facts(given):
+            return given
+        return {
+            name: self._text(f"facts.{name}", text, self._expression2) if type(text) is str else text
+            for name, text in given.items()
+        }
+
+    def with_data(self, path: str, node: Any) -> Any:
+        if not isinstance(node, dict) or not isinstance(node.get("data"), dict):
+            return node
+        data, field = node["data"], self._field1 if self.level == 1 else self._field2
+        kind = node.get("type") or infer_type(data)
+        return node | {
+            "data": {name: field(f"{path}.data.{name}", kind, name, value) for name, value in data.items()}
+        }
+
+    def _field2(self, path: str, kind: Any, name: str, value: Any) -> Any:
+        """As workflow/level2/load.py tells expressions from texts with templates."""
+        shape = SHAPES.get(kind) if type(kind) is str else None
+        kinds = {field.name: field.kind for field in shape.fields} if shape is not None else {}
+        if kinds.get(name) == "expression" and type(value) is str:
+            return self._text(path, value, self._expression2)
+        if kinds.get(name) == "cases" and isinstance(value, list):
+            return [self._case(f"{path}[{at}]", case, self._expression2) for at, case in enumerate(value)]
+        return value if name == "label" else self._templates(path, value)
+
+    def _field1(self, path: str, kind: Any, name: str, value: Any) -> Any:
+        """Keys match in any letter case, and there are no templates."""
+        if name.lower() in _LEVEL1_EXPRESSIONS and type(value) is str:
+            return self._text(path, value, self._expression1)
+        if name.lower() == "cases" and isinstance(value, list):
+            return [self._case(f"{path}[{at}]", case, self._expression1) for at, case in enumerate(value)]
+        return value
+
+    def _case(self, path: str, case: Any, change: Callable[[str], str]) -> Any:
+        if not isinstance(case, dict):
+            return case
+        return {
+            key: self._text(f"{path}.{key}", value, change)
+            if key.lower() == "when" and type(value) is str
+            else value
+            for key, value in case.items()
+        }
+
+    def _templates(self, path: str, value: Any) -> Any:
+        if type(value) is str:
+            return self._text(path, value, self._template) if "{{" in value else value
+        if isinstance(value, list):
+            return [self._templates(f"{path}[{at}]", item) for at, item in enumerate(value)]
+        if isinstance(value, dict):
+            return {key: self._templates(f"{path}.{key}", item) for key, item in value.items()}
+        return value
+
+    def _text(self, path: str, text: str, change: Callable[[str], str]) -> str:
+        if not any(root in text for root in self.roots):
+            return text
+        try:
+            return change(text)
+        except (ExpressionError, LimitExceeded, RecursionError) as error:
+            if any(name in text for name in self.names):
+                self.unresolved.append(
+                    ValidationIssue(path, f"may still have an old id in it, as it cannot be read: {error}")
+                )
+        except _CannotName as error:
+            self.unresolved.append(ValidationIssue(path, f"still has the old id in it: {error}"))
+        return text
+
+    # --- level 2: the places that the parser notes
+
+    def _template(self, text: str) -> str:
+        parts, end = [], 0
+        for start, stop in expression_spans(text):
+            parts += [text[end:start], self._expression2(text[start:stop])]
+            end = stop
+        return "".join([*parts, text[end:]])
+
+    def _expression2(self, text: str) -> str:
+        parts, end = [], 0
+        for step_id, start, stop in references_in(text):
+            if step_id in self.names:
+                parts += [text[end:start], _format_accessor(self.names[step_id], text[start:stop])]
+                end = stop
+        return "".join([*parts, text[end:]])
+
+    # --- level 1: which has no grammar, so the new text is asked whether it names the new steps
+
+    def _expression1(self, text: str) -> str:
+        before = _referenced_steps_v1(text).intersection(self.names)
+        if not before:
+            return text
+        ids = "|".join(re.escape(name) for name in sorted(before, key=len, reverse=True))
+        pattern = re.compile(rf"""("[^"]*"|'[^']*')|(?<![\w.])node\.({ids})(?![\w-])""")
+        changed = pattern.sub(lambda found: found[1] or f"node.{self.names[found[2]]}", text)
+        after, wanted = _referenced_steps_v1(changed), {self.names[name] for name in before}
+        if not wanted <= after or (before - wanted) & after:
+            shown = " and ".join(map(repr, sorted(wanted)))
+            raise _CannotName(f"expressions of language level 1 cannot name {shown} there")
+        return changed
+
+
+class _InputRenamer(_StepRenamer):
+    """Inputs are in `context` and `variables`, too, where steps may put other values under the same names."""
+
+    roots = ("inputs", "context", "variables")
+
+    def __init__(self, names: Mapping[str, str], level: int, set_by_steps: set[str]) -> None:
+        super().__init__(names, level)
+        self._shared = {old for old, new in names.items() if {old, new} & set_by_steps}
+        self._warnings: list[str] = []
+
+    def rename_declared_inputs(self, holder: Any) -> Any:
+        """An object with the new names in its `inputs`."""
+        if not isinstance(holder, Mapping) or not isinstance(holder.get("inputs"), dict):
+            return dict(holder) if isinstance(holder, Mapping) else holder
+        return {
+            **holder,
+            "inputs": {self.names.get(key, key): each for key, each in holder["inputs"].items()},
+        }
+
+    def subject(self, path: str, given: Any) -> Any:
+        """The `subject` of a workflow: an expression, or an array of them."""
+        if isinstance(given, list):
+            return [self.subject(f"{path}[{at}]", each) for at, each in enumerate(given)]
+        return self._text(path, given, self._expression2) if self.level > 1 and type(given) is str else given
+
+    def with_keys(self, path: str, holder: Any) -> Any:
+        """A step or a workflow, whose `policy` has expressions as the keys of its limits."""
+        if self.level == 1 or not isinstance(holder, dict) or not isinstance(holder.get("policy"), dict):
+            return holder
+        policy = dict(holder["policy"])
+        for name, part in holder["policy"].items():
+            if isinstance(part, dict) and type(part.get("key")) is str:
+                policy[name] = part | {
+                    "key": self._text(f"{path}.{name}.key", part["key"], self._expression2)
+                }
+        return holder | {"policy": policy}
+
+    def _text(self, path: str, text: str, change: Callable[[str], str]) -> str:
+        self._warnings = []
+        changed = super()._text(path, text, change)
+        self.unresolved += [ValidationIssue(path, warning) for warning in dict.fromkeys(self._warnings)]
+        return changed
+
+    def _should_rename(self, root: str, name: str) -> bool:
+        if root != "inputs" and name in self._shared:
+            self._warnings.append(f"still reads {root}.{name}: a step sets that name, or the new one, too")
+            return False
+        return name in self.names
+
+    def _expression2(self, text: str) -> str:
+        parts, end = [], 0
+        for root, field in fields_read_in(text, self.roots):
+            if field is None and root == "inputs":
+                old, new = next(iter(self.names.items()))
+                self._warnings.append(
+                    f"reads `inputs` as a whole, in which {old} is called {new} from here on"
+                )
+            elif field is not None and self._should_rename(root, field.step_id):
+                written = _format_accessor(self.names[field.step_id], text[field.start : field.end])
+                is_optional = written[0] == "[" and text[field.start - 1] == "?"  # there is no `?.[`
+                parts += [text[end : field.start - is_optional], written]
+                end = field.end
+        return "".join([*parts, text[end:]])
+
+    def _expression1(self, text: str) -> str:
+        def changed(found: re.Match[str]) -> str:
+            if found[1] or not self._should_rename("context", found[2]):
+                return found[0]
+            if not re.fullmatch(r"[A-Za-z_]\w*", new := self.names[found[2]], re.ASCII):
+                raise _CannotName(f"expressions of language level 1 cannot name {new!r} there")
+            return f"context.{new}"
+
+        return re.sub(r"""("[^"]*"|'[^']*')|(?<![\w.])context\.(\w+)""", changed, text)
+
+
+def names_set_by(nodes: Any) -> set[str]:
+    """The names under which steps put values into `variables` and `context`."""
+    names: list[Any] = []
+    for node in nodes if isinstance(nodes, list) else ():
+        data = node.get("data") if isinstance(node, dict) else None
+        if isinstance(data, dict):
+            values = data.get("context_values")
+            names += [data.get("var_name"), data.get("context_name")]
+            if isinstance(values, list):
+                names += [each.get("name") for each in values if isinstance(each, dict)]
+    return {name for name in names if type(name) is str}
+
+
+def _format_accessor(step_id: str, before: str) -> str:
+    """A step's id behind `node`, in the form that it had there if it can be."""
+    if before[0] == "." and _NAME.fullmatch(step_id):
+        return f".{step_id}"
+    quoted = json.dumps(step_id, ensure_ascii=False)
+    if before[0] == "'" and not set("'\"\\") & set(step_id):
+        return f"'{step_id}'"
+    return f"[{quoted}]" if before[0] == "." else quoted
+
+
+def _referenced_steps_v1(text: str) -> set[str]:
+    """Ids of steps that an expression of level 1 may look at, as a value or as a condition."""
+    found: set[str] = set()
+    token = referenced_step_ids.set(found)
+    try:
+        Compiler().value(text)
+        Compiler().condition(text)
+    finally:
+        referenced_step_ids.reset(token)
+    return found

@@ -1,0 +1,64 @@
+"""What is told of a step type in Python, of a module or of a package: its docstring, and a form of its parameters."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from node.language.packages.descriptions import PackageDescription, StepTypeDescription
+from thaiyyal.contract.introspection import describe_step
+from thaiyyal.step_types import UserStepType
+
+GROUP: Final = "Your own"
+
+_SIDE_EFFECTS: Final = {
+    "pure": "Nothing, says its author: it only computes.",
+    "read": "It only reads, says its author.",
+    "write": "It may change something there.",
+}
+_REPEATABLE: Final = " It is repeated by itself when its answer is lost, and then does nothing twice."
+
+
+def describe_module_step(declared: UserStepType) -> dict[str, Any]:
+    """Its entry in `GET /v1/step-types`. Never raises. Its fields are offered, and others are not refused."""
+    described = StepTypeDescription(**describe_step(declared))
+    schema = {key: value for key, value in described.schema.items() if key != "additionalProperties"}
+    return _entry(declared.name, described) | {
+        "group": GROUP,
+        "words": ["python"],
+        "schema": schema | {"x-open": declared.takes_fields or declared.takes_context},
+    }
+
+
+def describe_package_step(package: PackageDescription, name: str) -> dict[str, Any]:
+    """The same of a package's step."""
+    described, group = package.steps[name], package.name.removeprefix("thaiyyal-")
+    return _entry(name, described) | {
+        "group": group,
+        "words": [group],
+        "package": package.name,
+        "version": package.version,
+        "connection": described.connection or None,
+        "schema": {"properties": {}}
+        | described.schema
+        | {"x-open": described.schema.get("additionalProperties") is not False},
+    }
+
+
+def _entry(name: str, described: StepTypeDescription) -> dict[str, Any]:
+    fields = described.schema.get("properties", {})
+    is_repeated = described.repeatable and described.effect == "write"
+    return {
+        "name": name,
+        "effect": described.effect,
+        "repeatable": described.repeatable,
+        "levels": [1, 2],
+        "user": True,
+        "rank": -1,
+        "does": described.does or "A function in Python, which has no docstring.",
+        "outside": _SIDE_EFFECTS[described.effect] + (_REPEATABLE if is_repeated else ""),
+        "ports": [],
+        "begins": {},
+        "example": {key: field["default"] for key, field in fields.items() if "default" in field},
+        "returns": described.returns,
+        "result": described.result,
+    }

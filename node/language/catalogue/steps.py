@@ -1,0 +1,81 @@
+"""Every type of step of both levels, and what `GET /v1/step-types` tells of each."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from node.language.catalogue.entry import FieldDoc, StepTypeDoc
+from node.language.catalogue.external import PAGINATOR, SERVICES, WAITING
+from node.language.catalogue.flow import FAILURES, FLOW
+from node.language.catalogue.lists import LISTS
+from node.language.catalogue.values import CONSTANTS, STATE, VALUES
+from node.language.steps.registry import LEVEL1
+from node.language.v2.step_types import LEVEL2, SHAPES
+
+GROUPS: Final[Mapping[str, Mapping[str, StepTypeDoc]]] = {
+    "Services": {**SERVICES, "paginator": PAGINATOR},
+    "Flow": FLOW,
+    "Values": VALUES,
+    "Waiting": WAITING,
+    "Failures": FAILURES,
+    "Lists": LISTS,
+    "Constants": CONSTANTS,
+    "Memory": STATE,
+}
+"""In the order in which they are offered."""
+ENTRIES: Final[Mapping[str, StepTypeDoc]] = {
+    name: entry for group in GROUPS.values() for name, entry in group.items()
+}
+
+
+def field_doc_of(name: str, field: str, level: int) -> FieldDoc:
+    """What is said of a field of a built-in type."""
+    return ENTRIES[name].for_version(level).fields[field]
+
+
+def ports_of(name: str, level: int) -> tuple[str, ...] | None:
+    """Beside the unnamed one and, at level 2, `error`. None: its data names them."""
+    return SHAPES[name].ports if level == 2 or name in ("condition", "switch") else ()
+
+
+def describe_builtin_types() -> list[dict[str, Any]]:
+    """The built-in types. `rank` is the order to offer them in; `level1` has what is different at that level."""
+    found: list[dict[str, Any]] = []
+    for group, entries in GROUPS.items():
+        for name, entry in entries.items():
+            levels = [level for level, table in ((1, LEVEL1), (2, SHAPES)) if name in table]
+            runs = LEVEL1.get(name) or LEVEL2.get(name)
+            newest, oldest = _describe_for_version(name, levels[-1]), _describe_for_version(name, levels[0])
+            different = {key: value for key, value in oldest.items() if value != newest[key]}
+            found.append(
+                {
+                    "name": name,
+                    "effect": runs.effect if runs else "write",
+                    "levels": levels,
+                    "group": group,
+                    "rank": len(found),
+                    "words": entry.words.split(", "),
+                    **newest,
+                    **({"level1": different} if different else {}),
+                }
+            )
+    return found
+
+
+def _describe_for_version(name: str, level: int) -> dict[str, Any]:
+    entry = ENTRIES[name].for_version(level)
+    example = entry.example
+    return {
+        "does": entry.does,
+        "outside": entry.outside,
+        "ports": ports_of(name, level),
+        "begins": example.data if entry.begins is None else entry.begins,
+        "example": example.data,
+        "outcome": {
+            "given": example.given,
+            "when": example.when,
+            "gives": example.gives if example.has is None else example.has,
+            "has_more": example.has is not None,
+        },
+    }

@@ -1,0 +1,30 @@
+"""Texts in other charsets than UTF-8, by the names that headers and people give these."""
+
+from __future__ import annotations
+
+import re
+from encodings.aliases import aliases
+from typing import Final
+
+_SINGLE_BYTE_CODECS: Final = frozenset(
+    (
+        *("latin_1", "koi8_r", "koi8_u", "mac_roman", "cp437", "cp850", "cp852", "cp866", "tis_620"),
+        *(f"iso8859_{part}" for part in (2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16)),
+        *(f"cp{page}" for page in range(1250, 1259)),
+    )
+)
+MULTI_BYTE_CODECS: Final = frozenset(
+    (
+        *("utf_16", "utf_16_le", "utf_16_be", "utf_32", "utf_32_le", "utf_32_be"),
+        *("gb2312", "gbk", "gb18030", "big5", "big5hkscs"),
+        *("shift_jis", "cp932", "euc_jp", "iso2022_jp", "euc_kr", "cp949"),
+    )
+)
+"""Python has further codecs, which are no charsets, or slow on what is made for that."""
+
+
+def codec_for_charset(label: str) -> str:
+    """Python's codec of a charset other than UTF-8; "" for that, and for what is none."""
+    key = re.sub("[^a-z0-9]+", "_", label.strip().lower())
+    codec: str = aliases.get(key, key)
+    return codec if codec in _SINGLE_BYTE_CODECS or codec in MULTI_BYTE_CODECS else ""

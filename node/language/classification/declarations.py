@@ -1,0 +1,220 @@
+"""Reading and checking `class` and `subject`.
+
+Beside `nodes` and beside a step's `id` other keys are the editor's, so stored workflows may have a `"subject": "Weekly
+report"` or a `"class": "wide box"`. What is no mark is therefore wrong only in a workflow that surely means to mark: by
+a subject, or a class at an input. In others it is passed over, and `validate` says so. Whatever releases below feature
+level 8 load is loaded here too, since they may have stored it: it is refused when it is sent (`Written.wrong`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from difflib import get_close_matches
+from typing import Any, Final
+
+from node.language.definition import DeclaredClassification, ValidationIssue
+from node.language.messages import BUILT_IN_CLASSES
+from node.language.policies.policy import key_chars_max
+from node.language.steps.base import Step
+from node.language.v2.expressions.grammar import compile_expression, fields_read_in
+from node.language.v2.expressions.scope import ExpressionError
+
+workflow_classes_max: Final = 8
+subject_expressions_max: Final = 16
+CLASS_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
+NONE: Final = "none"
+EVERY_INPUT: Final = "*"
+PERSONAL: Final = ("personal",)
+_SIMILARITY_CUTOFF: Final = 0.87  # a letter more or less
+_SUBJECT_EXPRESSION: Final = re.compile(
+    r"\W*(?:\w+\(\W*)*(?:inputs|context|item)(?:\??\.\w|\[)|(?:inputs|item)\Z"
+)
+
+DataClassNames = tuple[str, ...]
+"""Sorted, each once."""
+
+
+def read_classification(
+    tree: Mapping[str, Any], steps: Sequence[Step], problems: list[ValidationIssue]
+) -> DeclaredClassification:
+    """What a payload of level 2 with these steps marks. What keeps it from loading goes to `problems`."""
+    reader = ClassificationReader()
+    subjects = reader.subjects("subject", tree.get("subject"), ("inputs",))
+    if tree.get("class") is not None:
+        reader.add_problem("class", "stands at a declared input or at a step, not at the workflow")
+    inputs: dict[str, DataClassNames] = {}
+    declared = tree.get("inputs")
+    for name, spec in declared.items() if isinstance(declared, dict) else ():
+        if isinstance(spec, dict) and "class" in spec:
+            reader.record_new_syntax(f"inputs.{name}.class")
+            if (classes := reader.classes(f"inputs.{name}.class", spec["class"])) is not None:
+                inputs[name] = classes
+    step_classes: dict[str, DataClassNames] = {}
+    item_subjects: dict[str, tuple[str, ...]] = {}
+    for step in steps:
+        node = tree["nodes"][step.index]
+        if "class" not in node and "subject" not in node and step.type != "for_each":
+            continue
+        if (classes := reader.classes(f"nodes[{step.index}].class", node.get("class"))) is not None:
+            step_classes[step.id] = classes
+        if found := _item_subjects(reader, step, node.get("subject")):
+            item_subjects[step.id] = found
+    inputs = with_personal(inputs, subjects)
+    if not reader.check_class_count(
+        [*inputs.values(), *step_classes.values(), PERSONAL if item_subjects else ()]
+    ):
+        step_classes = built_in_of(step_classes)
+    if reader.new_syntax_path:
+        problems += reader.problems
+    return DeclaredClassification(
+        subjects,
+        inputs,
+        step_classes,
+        item_subjects,
+        tuple(reader.paths),
+        () if reader.is_sure else tuple(reader.problems),
+        reader.is_sure or not step_classes,
+        tuple(reader.problems) if reader.is_sure else (),
+        reader.new_syntax_path,
+    )
+
+
+def built_in_of(steps: Mapping[str, DataClassNames]) -> dict[str, DataClassNames]:
+    """Of the classes of steps those that every tenant has."""
+    found = {id: tuple(name for name in names if name in BUILT_IN_CLASSES) for id, names in steps.items()}
+    return {id: names for id, names in found.items() if names}
+
+
+def _item_subjects(reader: ClassificationReader, step: Step, given: Any) -> tuple[str, ...]:
+    path, data = f"nodes[{step.index}].subject", step.raw or {}
+    if step.type != "for_each":
+        if given is not None:
+            reader.add_problem(path, f"stands at the workflow or at a for_each, not at a {step.type} step")
+        return ()
+    if "subject" in data:
+        reader.record_new_syntax(f"nodes[{step.index}].data.subject")
+    if data.get("subject") is not None:
+        if given is not None:
+            reader.add_problem(path, "stands in the step's data too; one of the two must go")
+        path, given = f"nodes[{step.index}].data.subject", data["subject"]
+    return reader.subjects(path, given, ("item", "index"))
+
+
+def with_personal(inputs: Mapping[str, DataClassNames], subjects: Iterable[str]) -> dict[str, DataClassNames]:
+    """The inputs that have a class: what a subject is computed of is `personal` unless `inputs` says otherwise."""
+    read = [field for text in subjects for _, field in fields_read_in(text, ("inputs", "context"))]
+    found = {EVERY_INPUT if field is None else field.step_id: PERSONAL for field in read} | dict(inputs)
+    return {name: classes for name, classes in sorted(found.items()) if classes}
+
+
+def looks_like_class(given: Any) -> bool:
+    """Whether it names a built-in class, however it is spelt, or nearly does."""
+    names = [name.strip().lower()[:32] for name in _listed(given)[:workflow_classes_max] if type(name) is str]
+    return any(get_close_matches(name, BUILT_IN_CLASSES, cutoff=_SIMILARITY_CUTOFF) for name in names)
+
+
+def looks_like_subject(given: Any) -> bool:
+    """Whether it looks like an expression of inputs or of an item, and not like the subject of a letter."""
+    return any(
+        type(text) is str and "{{" not in text and _SUBJECT_EXPRESSION.match(text) for text in _listed(given)
+    )
+
+
+def _listed(given: Any) -> Sequence[Any]:
+    return given if isinstance(given, list | tuple) else [given]
+
+
+class ClassificationReader:
+    """Collects where marks stand and what is wrong with them. `is_sure`: one of them cannot be an editor's key."""
+
+    def __init__(self) -> None:
+        self.problems: list[ValidationIssue] = []
+        self.paths: dict[str, None] = {}
+        self.is_sure = False
+        self.new_syntax_path = ""
+
+    def add_problem(self, path: str, message: str) -> None:
+        self.problems.append(ValidationIssue(path, message))
+
+    def record_definite_tag(self, path: str) -> None:
+        self.is_sure = True
+        self.paths[path] = None
+
+    def record_new_syntax(self, path: str) -> None:
+        """At a place where releases below feature level 8 refuse the key."""
+        self.record_definite_tag(path)
+        self.new_syntax_path = self.new_syntax_path or path
+
+    def classes(self, path: str, given: Any) -> DataClassNames | None:
+        """() for `none`; None where nothing is said, or something wrong."""
+        if given is None:
+            return None
+        names = _listed(given)
+        if not names or not all(type(name) is str and CLASS_NAME.fullmatch(name) for name in names):
+            self.add_problem(
+                path,
+                'must be the name of a class such as "personal" (a-z, then up to 31 of a-z, 0-9, _ and -), '
+                'an array of such names, or "none"',
+            )
+            return None
+        if NONE in names and len(names) > 1:
+            self.add_problem(path, '"none" stands alone: it says that there is no class')
+            return None
+        self.paths[path] = None
+        return tuple(sorted(set(names) - {NONE}))
+
+    def subjects(self, path: str, given: Any, names: Sequence[str]) -> tuple[str, ...]:
+        """Those that are expressions of `names`."""
+        if given is None:
+            return ()
+        self.is_sure |= looks_like_subject(given)
+        texts = _listed(given)
+        if len(texts) > subject_expressions_max:
+            self.add_problem(path, f"has {len(texts)} expressions (limit: {subject_expressions_max})")
+            return ()
+        found: dict[str, None] = {}
+        for at, text in enumerate(texts):
+            if problem := _subject_problem(text, names):
+                self.add_problem(f"{path}[{at}]" if texts is given else path, problem)
+            else:
+                self.record_definite_tag(path)
+                found[text] = None
+        return tuple(found)
+
+    def check_class_count(self, classes: Iterable[Collection[str]]) -> bool:
+        """Whether one workflow may have all of these."""
+        count = len(set().union(*classes))
+        if count > workflow_classes_max:
+            text = (
+                f"the workflow has {count} classes (limit: {workflow_classes_max}); let some values share one"
+            )
+            self.add_problem(next(path for path in reversed(self.paths) if path.endswith("class")), text)
+        return count <= workflow_classes_max
+
+
+def _subject_problem(text: Any, names: Sequence[str]) -> str:
+    example = f'such as "{names[0]}.email"'
+    if type(text) is not str or not 0 < len(text) <= key_chars_max:
+        return f"must be an expression of 1 to {key_chars_max} characters, {example}, or an array of them"
+    if text.lstrip().startswith("{{"):
+        return f"is an expression, {example}: write it without {{{{ }}}}"
+    try:
+        subject = compile_expression(text)
+    except ExpressionError as error:
+        return f"must be an expression {example}: {error}"
+    others = [
+        *sorted((subject.names - set(names)) | subject.unfilled),
+        *[f"node.{step_id}" for step_id in sorted(subject.nodes)],
+        *[f"secrets.{name}" for name in sorted(subject.secrets)],
+        *["input"] * subject.begins_with_sign,
+    ]
+    if others:
+        return f"sees {' and '.join(names)} only, {example}; not {others[0]!r}"
+    if not subject.names:
+        return f"must say who it is by the values, {example}: a name that is written out is never erased"
+    for name, has_zone in sorted((call.name, call.has_zone()) for call in subject.calls):
+        if name in ("now", "link") or has_zone:
+            what = f"{name}() with a time zone" if has_zone else f"{name}()"
+            return f"{what} is not to be had here: the same values must always name the same person"
+    return ""

@@ -1,0 +1,127 @@
+"""Warnings of marks that do nothing, and of what stays readable of a marked value; see workflow/findings.py."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
+from typing import Final
+
+from node.language.classification.changes import tags_by_location
+from node.language.classification.declarations import EVERY_INPUT, NONE, built_in_of, looks_like_class
+from node.language.classification.propagation import ClassPropagator
+from node.language.classification.reads import ReadSet
+from node.language.definition import ValidationIssue
+from node.language.messages import BUILT_IN_CLASSES
+from node.language.plan import Plan, StepPlan
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.plan import ERROR_PORT
+from node.language.v2.step_types import shape_of
+
+_TIME: Final = "how long it waits"
+_SIGNAL: Final = {"name": "the name of a signal", "timeout": _TIME}
+_PLAINTEXT_FIELDS: Final[Mapping[str, Mapping[str, str]]] = {
+    "wait_signal": _SIGNAL,
+    "approval": {**_SIGNAL, "remind": "when it reminds"},
+    "sub_workflow": dict.fromkeys(("workflow_id", "version"), "which workflow it starts"),
+    "fail": {"code": "the code of an error"},
+    "delay": dict.fromkeys(("duration", "until", "zone"), _TIME),
+    "cache": {"ttl": "how long a value is kept"},
+    "rate_limiter": dict.fromkeys(("max_requests", "per_duration"), "a rate"),
+    "throttle": {"requests_per_second": "a rate"},
+}
+"""Fields by which a coordinator decides."""
+_BRANCH: Final = "which branch was taken"
+_PORT_BY_RESULT: Final = frozenset({"task", "http", "set", "visualization", "renderer"})
+
+
+def check_classification(plan: Plan) -> Iterable[ValidationIssue]:
+    """Of both levels."""
+    if plan.level == 1:
+        yield from _check_level1_tags(plan)
+        return
+    for problem in plan.definition.classification.ignored:
+        yield ValidationIssue(problem.path, f"passed over, and marks nothing: {problem.message}")
+    steps = sorted(plan.steps, key=lambda step: step.step.index)
+    for step in steps:
+        given = (step.step.raw or {}).get("class")
+        if looks_like_class(given) or (given == NONE and plan.classification is not None):
+            text = f"goes to the function {step.type}, and marks nothing: a class stands beside the step's id and type"
+            yield ValidationIssue(f"nodes[{step.step.index}].data.class", text)
+    if plan.classification is None:
+        return
+    if not plan.classification.is_sure:
+        yield from _check_unknown_classes(plan)
+        if not built_in_of(plan.classification.steps):
+            return
+    yield from _check_subjects(plan)
+    propagator = ClassPropagator(plan, [plan.classification])
+    branching = {edge.source for edge in plan.definition.edges if edge.handle not in (None, ERROR_PORT)}
+    for step in steps:
+        path, flow = f"nodes[{step.step.index}]", propagator.flows[step.index]
+        for field, what, reads in _plaintext_fields(propagator, step):
+            if classes := ", ".join(sorted(propagator.classes_of(step, reads))):
+                yield ValidationIssue(
+                    f"{path}.data.{field}", f"reads {classes}, and {what} stays readable for everybody"
+                )
+        by_result = step.id in branching and (step.type in _PORT_BY_RESULT or shape_of(step.step) is None)
+        if by_result and (classes := ", ".join(sorted(propagator.result_of(step.index)))):
+            yield ValidationIssue(
+                path, f"its result has {classes} and names a port, and {_BRANCH} stays readable for everybody"
+            )
+        if flow.subjects and not propagator.classes_of(step, flow.reads):
+            text = (
+                f"the items of {step.id!r} have a subject, but the list that they come from has no class: it stays "
+                "readable and is never erased. Give a `class` to the input or step that brings it"
+            )
+            yield ValidationIssue(path, text)
+
+
+def _check_unknown_classes(plan: Plan) -> Iterable[ValidationIssue]:
+    classification = plan.definition.classification
+    for step in plan.definition.steps:
+        for name in classification.steps.get(step.id, ()):
+            if name not in BUILT_IN_CLASSES:
+                suggestions = get_close_matches(name, BUILT_IN_CLASSES, n=1, cutoff=0.75)
+                hint = "".join(f"; did you mean {each!r}?" for each in suggestions)
+                text = f"passed over, and marks nothing, unless the tenant has made a class {name!r}{hint}"
+                yield ValidationIssue(f"nodes[{step.index}].class", text)
+
+
+def _check_subjects(plan: Plan) -> Iterable[ValidationIssue]:
+    classification, declared = plan.definition.classification, plan.definition.inputs
+    if not classification.subjects and not classification.item_subjects:
+        text = (
+            "the workflow has classes and no `subject`: `data find` and `data erase` do not find its executions, "
+            'unless a workflow with a subject has started them. Say whom they are about: "subject": "inputs.email"'
+        )
+        yield ValidationIssue(classification.paths[0], text)
+    for name in classification.inputs if declared else ():
+        if name not in declared and name != EVERY_INPUT:
+            yield ValidationIssue("subject", f"reads the input {name!r}, which is not declared")
+
+
+def _plaintext_fields(propagator: ClassPropagator, step: StepPlan) -> Iterable[tuple[str, str, ReadSet]]:
+    """(field, what everybody sees of it, what it reads)"""
+    data, analyzer = step.step.data or {}, propagator.analyzer
+    for field, what in _PLAINTEXT_FIELDS.get(step.type, {}).items():
+        yield field, what, analyzer.template_reads(step, data.get(field))
+    if step.type in ("condition", "while_loop"):
+        what = _BRANCH if step.type == "condition" else "how often it goes round"
+        yield "condition", what, analyzer.expression_reads(step, [compile_expression(data["condition"])])
+    if step.type == "switch":
+        whens = [case["when"] for case in data["cases"] if case.get("when") and not case.get("is_default")]
+        yield "cases", _BRANCH, analyzer.expression_reads(step, map(compile_expression, whens))
+
+
+def _check_level1_tags(plan: Plan) -> Iterable[ValidationIssue]:
+    canonical = plan.definition.canonical
+    if b'"class"' not in canonical and b'"subject"' not in canonical:
+        return
+    for tag in tags_by_location(json.loads(canonical, parse_int=float)).values():
+        whole = ", and all of `inputs` with it" if tag.path.startswith("inputs.") else ""
+        text = (
+            f'passed over at language level 1{whole}; write "language": 2, or keep marks beside the workflow '
+            "with `thaiyyal-node data mark`"
+        )
+        yield ValidationIssue(tag.path, text)

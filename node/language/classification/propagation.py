@@ -1,0 +1,268 @@
+"""The way of classes through one workflow, worked out before anything runs.
+
+A step has seen its own classes, those of all that it reads, and those of what ends its wait. Its result has these,
+or none if it lets go; its failure has them always, and so have the items of a loop. The shared state has those of all
+inputs and of every step that has written it. Runners follow the same rule with the values at hand: they find less
+where a branch is not taken, and more where a parent, a sub-workflow or the cache brings classes along. Items with
+a subject are `personal` where none of the classes has come that they may have.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, Literal
+from urllib.parse import urlsplit
+
+from node.language.classification.declarations import (
+    EVERY_INPUT,
+    PERSONAL,
+    ClassificationReader,
+    DataClassNames,
+    with_personal,
+)
+from node.language.classification.reads import ReadAnalyzer, ReadSet
+from node.language.definition import LoadError
+from node.language.messages import WorkflowClassification
+from node.language.mocks.provided_results import TEST_RUN_TYPES
+from node.language.steps.registry import LEVEL1
+from node.language.v2.plan import ERROR_PORT
+from node.language.v2.step_types import SHAPES, shape_of
+
+if TYPE_CHECKING:
+    from node.language.plan import Plan, StepPlan
+
+COMPUTED: Final = "computed"
+_ORIGIN: Final = re.compile(
+    r"\s*[A-Za-z][A-Za-z0-9+.-]*://[^/?#{]*(?=[/?#]|(?<=:)\{\{[^{}@]*\}\}(?:/|\Z)|\Z)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ClassifiedDataExit:
+    """Where classes leave the workflow. `to`: the host, the named client, the Python step or the workflow; COMPUTED
+    where a template gives it; empty for the cache."""
+
+    step: str
+    kind: Literal["http", "client", "python", "sub_workflow", "cache"]
+    to: str
+    classes: DataClassNames
+
+
+@dataclass(frozen=True, slots=True)
+class ClassifiedDataFlow:
+    """Steps are there by id, all of them, in the order of the plan."""
+
+    inputs: Mapping[str, DataClassNames]  # those that have any; "*": every input has these too
+    results: Mapping[str, DataClassNames]
+    seen: Mapping[str, DataClassNames]
+    state: DataClassNames  # at the end; () where no step uses it
+    letting_go: tuple[str, ...]
+    exits: tuple[ClassifiedDataExit, ...]
+
+    @property
+    def classes(self) -> DataClassNames:
+        """All that it has."""
+        return _sorted(set().union(*self.inputs.values(), *self.seen.values()))
+
+    @property
+    def hosts(self) -> dict[str, str]:
+        """As `Marks.hosts`."""
+        return {each.step: each.to for each in self.exits if each.kind == "http" and each.to != COMPUTED}
+
+
+def classified_flow_of(plan: Plan, classification: WorkflowClassification | None) -> ClassifiedDataFlow:
+    """With the plan's own marks and these, which may be kept beside it."""
+    return ClassPropagator(
+        plan, [each for each in (plan.classification, classification) if each is not None]
+    ).data_flow()
+
+
+def compute_classification(plan: Plan) -> WorkflowClassification | None:
+    """What a coordinator has to know of a plan's `class` and `subject`; None: nothing gets a class by them."""
+    declared = plan.definition.classification
+    steps = {step_id: classes for step_id, classes in declared.steps.items() if classes}
+    if not (declared.subjects or declared.inputs or steps or declared.item_subjects):
+        return None
+    propagator = ClassPropagator(
+        plan, [WorkflowClassification(declared.subjects, dict(declared.inputs), steps)]
+    )
+    own = {
+        step.id: _sorted(propagator.introduced_classes[step.index])
+        for step in plan.steps
+        if propagator.introduced_classes[step.index]
+    }
+    return WorkflowClassification(
+        declared.subjects, dict(declared.inputs), own, propagator.data_flow().hosts, declared.is_sure
+    )
+
+
+def validate_classification(
+    subjects: Sequence[str],
+    inputs: Mapping[str, str | Sequence[str]],
+    steps: Mapping[str, str | Sequence[str]],
+) -> WorkflowClassification:
+    """Marks to be kept beside a workflow, without `hosts`. A subject may say `context` for `inputs`. Raises LoadError
+    with every problem."""
+    reader = ClassificationReader()
+    texts = reader.subjects("subject", subjects, ("inputs", "context"))
+    given = {name: reader.classes(f"inputs.{name}.class", each) or () for name, each in inputs.items()}
+    own: dict[str, DataClassNames] = {}
+    for step_id, each in sorted(steps.items()):
+        classes = reader.classes(f"steps.{step_id}.class", each)
+        if classes == ():
+            text = 'a step lets go only by "class": "none" in the workflow itself, at language level 2'
+            reader.add_problem(f"steps.{step_id}.class", text)
+        own[step_id] = classes or ()
+    classification = WorkflowClassification(texts, with_personal(given, texts), own)
+    reader.check_class_count([*classification.inputs.values(), *own.values()])
+    if reader.problems:
+        raise LoadError(f"{reader.problems[0].path}: {reader.problems[0].message}", reader.problems)
+    return classification
+
+
+class ClassPropagator:
+    """The classes at every place of a plan. Lists are by index of the step; their sets only grow."""
+
+    def __init__(self, plan: Plan, classifications: Sequence[WorkflowClassification]) -> None:
+        self._plan = plan
+        self.analyzer = ReadAnalyzer(plan)
+        self.flows = [self.analyzer.flow_of(step, ()) for step in plan.steps]
+        self.introduced_classes = [
+            {name for each in classifications for name in each.steps.get(step.id, ())} for step in plan.steps
+        ]
+        self._inputs: dict[str, set[str]] = {}
+        for each in classifications:
+            for name, classes in each.inputs.items():
+                self._inputs.setdefault(name, set()).update(classes)
+        self._of_all_inputs = frozenset[str]().union(*self._inputs.values())
+        self._seen: list[set[str]] = [set() for _ in plan.steps]
+        self._failures: list[set[str]] = [set() for _ in plan.steps]
+        self._items: list[set[str]] = [set() for _ in plan.steps]  # with those of the loops around
+        self._states = [self._of_all_inputs] * (len(plan.steps) + 1)  # before each step, and at the end
+        loops = {segment.body: segment.steps[0] for segment in plan.segments if segment.body is not None}
+        self._loop_of = {at: loops[each.scope] for each in plan.segments if each.scope for at in each.steps}
+        self._ends = {index for body in plan.bodies for index in body.terminals}
+        self._caught = {source for step in plan.steps for source in self._failure_sources(step)}
+        self._order = sorted(plan.steps, key=lambda step: self._sort_key(step.index))
+        size = -1
+        while size < (size := sum(map(len, [*self._seen, *self._failures, *self._items]))):
+            self._pass()
+
+    def classes_of(self, step: StepPlan, reads: ReadSet) -> set[str]:
+        """Of what a step, or a part of it, reads."""
+        found = set(self._states[step.index]) if reads.state else set()
+        if reads.inputs is None:
+            found |= self._of_all_inputs
+        elif reads.inputs:
+            found.update(*[self._inputs.get(name, ()) for name in (*reads.inputs, EVERY_INPUT)])
+        if reads.item:
+            found |= self._items[self._loop_of[step.index]]
+        sources = {source for source, _ in step.sources}
+        succeeded = sources - self._failure_sources(step) if len(sources) == 1 else ()
+        for index in reads.steps:
+            found |= self.result_of(index)
+            source = self._plan.steps[index].id
+            if source in self._caught and source not in succeeded:
+                found |= self._failures[index]
+        return found
+
+    def failure_of(self, step: StepPlan) -> set[str]:
+        """Of its error, which names the items around it."""
+        return self._failures[step.index]
+
+    def data_flow(self) -> ClassifiedDataFlow:
+        steps = self._plan.steps
+        has_state = any(flow.writes_state or flow.reads.state for flow in self.flows)
+        return ClassifiedDataFlow(
+            {name: _sorted(classes) for name, classes in self._inputs.items() if classes},
+            {step.id: _sorted(self.result_of(step.index)) for step in steps},
+            {step.id: _sorted(self._seen[step.index]) for step in steps},
+            _sorted(self._states[-1]) if has_state else (),
+            tuple(step.id for step in steps if self.flows[step.index].declassifies),
+            tuple(found for step in steps if (found := self._exit(step)) is not None and found.classes),
+        )
+
+    def _sort_key(self, index: int) -> tuple[int, ...]:
+        """Puts a body right behind its loop, so that a row of loops takes one pass and not one for each."""
+        return (*self._sort_key(self._loop_of[index]), index) if index in self._loop_of else (index,)
+
+    def _pass(self) -> None:
+        state = self._of_all_inputs
+        for step in self._order:
+            at, flow = step.index, self.flows[step.index]
+            self._states[at] = state
+            read = self.classes_of(step, flow.reads)
+            if flow.subjects and not read and not self.introduced_classes[at]:
+                self.introduced_classes[at].update(PERSONAL)
+            self._seen[at] |= read | self.introduced_classes[at]
+            enclosing_items = self._items[self._loop_of[at]] if at in self._loop_of else set()
+            self._items[at] |= enclosing_items | (
+                self._seen[at] if step.type == "while_loop" else read | self.introduced_classes[at]
+            )
+            self._failures[at] |= self._seen[at] | enclosing_items  # a failure names its item
+            if flow.writes_state:
+                state |= self._seen[at]
+            self._propagate_to_loops(at)
+        self._states[-1] = state
+
+    def _propagate_to_loops(self, at: int) -> None:
+        """From a step of a body to the loops around it. Nothing comes back from a reminder."""
+        while (loop := self._loop_of.get(at)) is not None and self._plan.steps[loop].type != "approval":
+            if at in self._ends:
+                self._seen[loop] |= self.result_of(at)
+            if (self._plan.steps[loop].step.data or {}).get("tolerated_failures"):
+                self._seen[loop] |= self._failures[at]
+            self._failures[loop] |= self._failures[at] | self._seen[loop]
+            at = loop
+
+    def result_of(self, index: int) -> set[str]:
+        """Of the result of a step."""
+        return set() if self.flows[index].declassifies else self._seen[index]
+
+    @staticmethod
+    def _failure_sources(step: StepPlan) -> set[str]:
+        """The steps whose failure comes to it by an edge."""
+        is_guard = step.type in SHAPES and SHAPES[step.type].guard
+        return {source for source, handle in step.sources if is_guard or handle == ERROR_PORT}
+
+    def _exit(self, step: StepPlan) -> ClassifiedDataExit | None:
+        data, level = step.step.data or {}, self._plan.level
+        classes = _sorted(self.classes_of(step, self.flows[step.index].reads))
+        is_built_in = shape_of(step.step) is not None if level > 1 else step.type in LEVEL1
+        if not is_built_in and step.type not in TEST_RUN_TYPES:
+            return ClassifiedDataExit(step.id, "python", step.type, classes)
+        match step.type:
+            case "task":
+                return ClassifiedDataExit(step.id, "python", data["step"], classes)
+            case "http" if data.get("client") is not None:
+                return ClassifiedDataExit(step.id, "client", _literal_or_computed(data["client"]), classes)
+            case "http":
+                return ClassifiedDataExit(step.id, "http", _host_of(str(data.get("url"))), classes)
+            case "sub_workflow":
+                return ClassifiedDataExit(
+                    step.id,
+                    "sub_workflow",
+                    _literal_or_computed(str(data["workflow_id"]).partition("@")[0]),
+                    classes,
+                )
+            case "cache" if level > 1 and data["cache_op"] not in ("get", "delete"):
+                return ClassifiedDataExit(step.id, "cache", "", _sorted(self._seen[step.index]))
+        return None
+
+
+def _sorted(classes: Iterable[str]) -> DataClassNames:
+    return tuple(sorted(classes))
+
+
+def _literal_or_computed(name: object) -> str:
+    return COMPUTED if "{{" in str(name) else str(name)
+
+
+def _host_of(url: str) -> str:
+    origin = _ORIGIN.match(url)
+    try:
+        return (urlsplit(origin[0].strip()).hostname if origin else None) or COMPUTED
+    except ValueError:
+        return COMPUTED

@@ -1,0 +1,270 @@
+"""What each step can see of an execution's values, at both levels. Runners give a result the classes of that.
+
+Too much here masks a value that need not be; too little lets one out. So a step reads all its edges unless its type is
+known not to. That a step runs at all tells which branch was taken, and counts as no read.
+
+Python steps get their edges and their data, also through their context, and nothing else. The headers of a named
+client see secrets only.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, Final
+
+from node.language.analysis.references import ReferenceFinder, iter_strings
+from node.language.mocks.provided_results import GIVEN, PREFIX, REUSED, TEST_RUN_TYPES
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import CompiledExpression, fields_read_in
+from node.language.v2.expressions.templates import StepData, compile_template
+from node.language.v2.plan import ITEM
+from node.language.v2.shapes import has_template
+from node.language.v2.step_types import MESSAGE_TYPES
+
+if TYPE_CHECKING:
+    from node.language.plan import Plan, StepPlan
+
+
+@dataclass(frozen=True, slots=True)
+class ReadSet:
+    """The values that something may tell of."""
+
+    inputs: frozenset[str] | None = frozenset()  # None: all
+    steps: frozenset[int] = frozenset()  # their results or failures, by index in the plan
+    item: bool = False  # of any loop around it
+    state: bool = (
+        False  # variables, context values that steps set, counter, accumulator; the cache of level 1
+    )
+    outer: bool = False  # with `item`: not only that of the innermost loop
+
+
+@dataclass(frozen=True, slots=True)
+class StepFlow:
+    """How classes pass one step.
+
+    `parts`: what a wait hands out reads less than its step: `name` (of a signal or a sub-workflow, the key of a cache
+    or a rate); `title`, `text`, `approvers`, `escalate` and `show.NAME` of an approval; `inputs.NAME` of a
+    sub-workflow. One that is not there reads all of `reads`.
+    """
+
+    reads: ReadSet
+    parts: Mapping[str, ReadSet]
+    introduced_classes: tuple[str, ...]  # classes that it brings in
+    declassifies: bool  # its result has no class
+    writes_state: bool
+    subjects: tuple[str, ...]  # of a for_each: expressions of `item` and `index`
+    expressions: Mapping[
+        str, ReadSet
+    ]  # what each expression reads, for steps whose texts are masked in parts
+
+
+NO_READS: Final = ReadSet()
+_CONTEXT_TYPES: Final = frozenset({"context_variable", "context_constant"})
+_DATA_ONLY_TYPES: Final = _CONTEXT_TYPES | {
+    "number", "text_input", "boolean_input", "date_input", "datetime_input", "http", "range", "counter", GIVEN, REUSED,
+}  # fmt: skip
+_DATA_ONLY_TYPES_LEVEL2: Final = _DATA_ONLY_TYPES | {"expression", "set", "fail", "analytics"}
+_INPUT_OVERRIDE_FIELDS: Final = {"for_each": "items", "sub_workflow": "inputs"}
+_WITH_OWN_ITEM: Final = frozenset(
+    {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
+)
+_NAME_FIELD: Final = {
+    "cache": "cache_key",
+    "rate_limiter": "key",
+    "throttle": "key",
+    "wait_signal": "name",
+    "approval": "name",
+    "sub_workflow": "workflow_id",
+}
+_ROOTS: Final = frozenset({"inputs", "context", "variables"})
+_NAMES: Final = _ROOTS | {"execution"}
+_NAMES_IN_BODY: Final = _NAMES | {"item", "index", "loop"}
+"""Any other name is the first input, or a field of it."""
+_PIECE: Final = re.compile(r"\w+|.", re.ASCII | re.DOTALL)
+_NAME_CHARS_MAX: Final = 200_000
+"""Of all names that one text of level 1 may mean; with more it reads every input."""
+_VARIABLES_SOUGHT_MAX: Final = 100
+
+
+def flows_of(plan: Plan) -> tuple[StepFlow, ...]:
+    """By index in the plan, with or without marks. It reads every expression again: keep the answer."""
+    introduced = plan.classification.steps if plan.classification is not None else {}
+    analyzer = ReadAnalyzer(plan)
+    return tuple(analyzer.flow_of(step, introduced.get(step.id, ())) for step in plan.steps)
+
+
+def merge_reads(all_reads: Iterable[ReadSet]) -> ReadSet:
+    """What any of them reads."""
+    each = list(all_reads)
+    named = [reads.inputs for reads in each if reads.inputs is not None]
+    return ReadSet(
+        frozenset().union(*named) if len(named) == len(each) else None,
+        frozenset().union(*[reads.steps for reads in each]),
+        any(reads.item for reads in each),
+        any(reads.state for reads in each),
+        any(reads.outer for reads in each),
+    )
+
+
+class ReadAnalyzer:
+    """What the steps of one plan see."""
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self._indexes = {step.id: step.index for step in plan.steps}
+        self._finder = ReferenceFinder(self._indexes)
+        self._in_body = {index for segment in plan.segments if segment.scope for index in segment.steps}
+        self._variables = self._names_set({"variable"})
+        self._context = self._names_set(_CONTEXT_TYPES)
+
+    def flow_of(self, step: StepPlan, introduced: tuple[str, ...]) -> StepFlow:
+        classification = self._plan.definition.classification
+        reads_state, writes_state = self._use_of_state(step)
+        given = frozenset([PREFIX + step.id] if step.type in TEST_RUN_TYPES else [])
+        edges = self._edges(step) if self._takes_edges(step) else NO_READS
+        return StepFlow(
+            merge_reads([ReadSet(given, state=reads_state), edges, self.data_reads(step)]),
+            self._parts(step) if self._plan.level > 1 and step.type in _NAME_FIELD else {},
+            introduced,
+            classification.steps.get(step.id) == (),
+            writes_state,
+            classification.item_subjects.get(step.id, ()),
+            self._by_expression(step) if step.type in MESSAGE_TYPES or step.type == "http" else {},
+        )
+
+    def _by_expression(self, step: StepPlan) -> dict[str, ReadSet]:
+        """Secrets and signed links are left out. They give access to personal data, so they stay masked with it."""
+        data = step.step.data
+        return {
+            each.text: self.expression_reads(step, [each])
+            for each in (data.expressions if isinstance(data, StepData) else ())
+            if not each.secrets and all(call.name != "link" for call in each.calls)
+        }
+
+    def data_reads(self, step: StepPlan) -> ReadSet:
+        """What all its expressions and templates read."""
+        data = step.step.data
+        if not isinstance(data, StepData):
+            return self._level1_reads(step)
+        return self.expression_reads(step, data.expressions)
+
+    def template_reads(self, step: StepPlan, value: Any) -> ReadSet:
+        """What a piece of its data reads, at level 2."""
+        template = compile_template(value)
+        return NO_READS if template is None else self.expression_reads(step, template.expressions)
+
+    def expression_reads(self, step: StepPlan, expressions: Iterable[CompiledExpression]) -> ReadSet:
+        """What some of its expressions read, at level 2."""
+        in_body = step.index in self._in_body
+        has_own_item = step.type in _WITH_OWN_ITEM and getattr(step.step.data, "template", None) is None
+        of_loop = {"loop"} if has_own_item else {"loop", "item"}
+        found: list[ReadSet] = []
+        sees_edge = False
+        for expression in expressions:
+            names = expression.names | expression.unfilled
+            found += [self._name_reads(root, None) for root in expression.unfilled & _ROOTS]
+            sees_edge |= expression.begins_with_sign or not names <= (_NAMES_IN_BODY if in_body else _NAMES)
+            steps = frozenset(self._indexes[step_id] for step_id in expression.nodes)
+            found.append(
+                ReadSet(
+                    steps=steps, item=in_body and bool(names & of_loop), outer=in_body and "loop" in names
+                )
+            )
+            if names & _ROOTS:
+                found += [
+                    self._name_reads(root, None if field is None else frozenset([field.step_id]))
+                    for root, field in fields_read_in(expression.text, _ROOTS)
+                ]
+        return merge_reads([*found, self._edges(step) if sees_edge else NO_READS])
+
+    def _name_reads(self, root: str, fields: frozenset[str] | None) -> ReadSet:
+        if root == "inputs":
+            return ReadSet(fields)
+        known = self._variables if root == "variables" else self._context
+        is_set = known is None or bool(known if fields is None else known & fields)
+        return ReadSet(state=is_set) if root == "variables" else ReadSet(fields, state=is_set)
+
+    def _level1_reads(self, step: StepPlan) -> ReadSet:
+        """Its expressions have no grammar: whatever a text may mean counts. A variable is read by its bare name too."""
+        if step.type not in LEVEL1 or step.type in _DATA_ONLY_TYPES:
+            return NO_READS
+        data = {name: value for name, value in (step.step.data or {}).items() if name != "var_name"}
+        named = [self._indexes[step_id] for step_id in self._finder.find(replace(step.step, raw=data))]
+        found = [ReadSet(steps=frozenset(index for index in named if index < step.index))]
+        variables = self._variables
+        for text in iter_strings(data):
+            if "context." in text:
+                found.append(self._name_reads("context", _context_names(text)))
+            if (
+                variables is None
+                or variables & {"input", "item"}  # these may stand for the current value
+                or len(variables) > _VARIABLES_SOUGHT_MAX
+                or any(_has_word(text, name) for name in variables)
+            ):
+                found.append(ReadSet(state=True))
+        return merge_reads(found)
+
+    def _edges(self, step: StepPlan) -> ReadSet:
+        sources = {source for source, _ in step.sources}
+        steps = frozenset(self._indexes[source] for source in sources if source in self._indexes)
+        return ReadSet(steps=steps, item=self._plan.level > 1 and ITEM in sources)
+
+    def _takes_edges(self, step: StepPlan) -> bool:
+        """Whether it looks at its inputs though no expression names them."""
+        data = step.step.data or {}
+        if step.type in ("cache", "variable"):
+            return data.get("cache_op", data.get("var_op")) not in ("get", "delete")
+        if self._plan.level == 1:
+            return step.type not in _DATA_ONLY_TYPES
+        if step.type in _INPUT_OVERRIDE_FIELDS:
+            return data.get(_INPUT_OVERRIDE_FIELDS[step.type]) is None
+        return step.step.overrides_builtin or step.type not in _DATA_ONLY_TYPES_LEVEL2
+
+    def _use_of_state(self, step: StepPlan) -> tuple[bool, bool]:
+        """(it reads, it writes), by its type."""
+        data = step.step.data or {}
+        if step.type == "variable" or (step.type == "cache" and self._plan.level == 1):
+            operation = data.get("cache_op", data.get("var_op"))
+            return operation != "set", operation != "get"
+        adds = step.type in ("counter", "accumulator")
+        return adds, adds or step.type in _CONTEXT_TYPES
+
+    def _names_set(self, types: Iterable[str]) -> frozenset[str] | None:
+        """The names that steps of these types may set; None: any. A trial is given a state."""
+        names: list[Any] = []
+        for step in self._plan.steps:
+            if step.type in types and self._use_of_state(step)[1]:
+                data = step.step.data or {}
+                names += [data.get("var_name"), data.get("context_name")]
+                names += [entry.get("name") for entry in data.get("context_values") or ()]
+        if GIVEN in self._plan.definition.step_types or has_template(names):
+            return None
+        return frozenset(name for name in names if type(name) is str)
+
+    def _parts(self, step: StepPlan) -> dict[str, ReadSet]:
+        data = step.step.data or {}
+        parts = {"name": data.get(_NAME_FIELD[step.type])}
+        if step.type == "approval":
+            parts |= {field: data.get(field) for field in ("title", "text", "approvers", "escalate")}
+        for field in ("show", "inputs"):
+            if isinstance(data.get(field), dict):
+                parts |= {f"{field}.{name}": value for name, value in data[field].items()}
+        return {name: self.template_reads(step, value) for name, value in parts.items()}
+
+
+def _context_names(text: str) -> frozenset[str] | None:
+    """What `context.` may name at level 1, where a name has any characters: `a`, `a-` and `a-b` of `context.a-b`."""
+    names, chars = {""}, 0
+    for found in re.finditer(r"context\.", text):
+        for piece in _PIECE.finditer(text, found.end()):
+            names.add(text[found.end() : piece.end()])
+            chars += piece.end() - found.end()
+            if chars > _NAME_CHARS_MAX:
+                return None
+    return frozenset(names)
+
+
+def _has_word(text: str, word: str) -> bool:
+    return word in text and re.search(rf"(?<![A-Za-z]){re.escape(word)}(?![A-Za-z])", text) is not None

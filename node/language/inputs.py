@@ -1,0 +1,218 @@
+"""Declared fields, which are the inputs of a workflow and the questions of a form, and their values."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+from node.language.datetimes import is_date_time
+from node.language.definition import Definition, InputSpec, LoadError, ValidationIssue
+from node.language.values import Bytes, Value, from_json, json_form, with_floats
+
+inputs_max: Final = 1000
+choices_max: Final = 1000
+title_chars_max: Final = 200  # of a title, and of a choice
+FORMATS: Final = ("lines", "date", "datetime")
+_LEVEL1_KEYS: Final = frozenset({"type", "required", "default", "description", "label"})
+LEVEL2_KEYS: Final = ("title", "choices", "format")
+"""At level 1, `inputs` with any other key than those above is no declaration, and workflows that run rely on that."""
+_CHOICES_SHOWN_MAX: Final = 10
+TYPES: Final[Mapping[str, tuple[type, ...]]] = {
+    "string": (str,),
+    "number": (float, int),
+    "boolean": (bool,),
+    "array": (list,),
+    "object": (dict,),
+    "bytes": (Bytes,),
+    "any": (),
+}
+
+
+class InputsInvalid(LoadError):
+    """The inputs of an execution do not fit the workflow's declaration."""
+
+    def __init__(self, problems: list[ValidationIssue]) -> None:
+        super().__init__(problems[0].message, problems, code="inputs_invalid")
+
+
+def is_input_declaration(data: Any) -> bool:
+    """Whether a level-1 payload's `inputs` key is a declaration, and not something that the original ignored."""
+    return isinstance(data, dict) and all(
+        isinstance(spec, dict) and _LEVEL1_KEYS.issuperset(spec) for spec in data.values()
+    )
+
+
+def parse_inputs(data: Any) -> dict[str, InputSpec]:
+    """The declaration `{"name": {"type", "required", "default", …}}`. Raises LoadError with every problem."""
+    if not isinstance(data, dict):
+        raise LoadError("inputs must be an object", [ValidationIssue("inputs", "must be an object")])
+    if len(data) > inputs_max:
+        raise LoadError(f"too many inputs: {len(data)} (limit: {inputs_max})")
+    problems: list[ValidationIssue] = []
+    specs = {
+        name: read_field(name, spec, f"inputs.{name}", problems, also=("class",))
+        for name, spec in data.items()
+    }
+    if problems:
+        raise LoadError(f"{problems[0].path}: {problems[0].message}", problems)
+    return specs
+
+
+def read_field(
+    name: str, data: Any, path: str, problems: list[ValidationIssue], *, also: Collection[str] = ()
+) -> InputSpec:
+    """One declaration, which stands at `path`. What is wrong with it goes to `problems`, and not into the answer.
+
+    `also`: keys that the caller reads itself."""
+    if not isinstance(data, dict):
+        problems.append(ValidationIssue(path, "must be an object"))
+        return InputSpec(name)
+
+    def report(key: str, message: str) -> None:
+        problems.append(ValidationIssue(f"{path}.{key}", message))
+
+    for key in data:
+        if key not in _LEVEL1_KEYS and key not in LEVEL2_KEYS and key not in also:
+            report(key, "unknown field")
+    kind = data.get("type")
+    if kind is not None and (type(kind) is not str or kind not in TYPES):
+        hint = f'; write "type": "string", "format": "{kind}"' if kind in FORMATS else ""
+        report("type", f"must be one of {', '.join(TYPES)}{hint}")
+        kind = None
+    required = data.get("required", False)
+    if type(required) is not bool:
+        report("required", "must be true or false")
+        required = False
+    title = data.get("title")
+    if title is not None and (type(title) is not str or len(title) > title_chars_max):
+        report("title", f"must be a text of at most {title_chars_max} characters")
+        title = None
+    form = data.get("format")
+    if form is not None and form not in FORMATS:
+        report("format", f"must be one of {', '.join(FORMATS)}")
+        form = None
+    elif form is not None and kind not in (None, "string"):
+        report("format", f"is for the type string, not {kind}")
+        form = None
+    spec = InputSpec(
+        name,
+        "string" if form is not None else kind,
+        required,
+        "default" in data,
+        from_json(data.get("default")),
+        title=_text(title) or _text(data.get("label")),
+        description=_text(data.get("description")),
+        format=form,
+        new_keys=tuple(key for key in LEVEL2_KEYS if key in data),
+    )
+    if data.get("choices") is not None:
+        spec = replace(spec, choices=_choices(spec, from_json(data["choices"]), report))
+    if spec.default is not None and not _fits(spec, spec.default):
+        report("default", f"must be of type {spec.type}")
+    elif spec.default is not None and (mismatch := describe_mismatch(spec, spec.default)):
+        report("default", mismatch)
+    return spec
+
+
+def _text(value: Any) -> str:
+    """`label` and `description` may be anything, and are shown when they are texts."""
+    return value if type(value) is str else ""
+
+
+def _choices(spec: InputSpec, given: Value, report: Callable[[str, str], None]) -> tuple[Value, ...]:
+    if spec.type in ("boolean", "object", "bytes"):
+        report("choices", f"are for texts, numbers and arrays of them, not for the type {spec.type}")
+        return ()
+    if type(given) is not list or not 0 < len(given) <= choices_max:
+        report("choices", f"must be an array of 1 to {choices_max} texts or numbers")
+        return ()
+    accepted: dict[Value, None] = {}
+    for index, choice in enumerate(given):
+        if type(choice) not in (str, float, int):
+            mismatch = "must be a text or a number"
+        elif type(choice) is str and len(choice) > title_chars_max:
+            mismatch = f"must have at most {title_chars_max} characters"
+        elif choice in accepted:
+            mismatch = "is there twice"
+        else:
+            mismatch = "" if spec.type == "array" else describe_mismatch(spec, choice)
+        if mismatch:
+            report(f"choices[{index}]", mismatch)
+        else:
+            accepted[choice] = None
+    return tuple(accepted)
+
+
+def describe_mismatch(spec: InputSpec, value: Value) -> str:
+    """Why a value does not fit its declaration, to stand behind the field's name: "must be …". Empty when it fits.
+
+    The value is never in the text: it may be confidential."""
+    if not _fits(spec, value):
+        return f"must be of type {spec.type}, not {_kind_of(value)}"
+    if spec.format == "date" and not _is_date(value):
+        return "must be a date such as 2026-01-31"
+    if spec.format == "datetime" and not is_date_time(value):
+        return "must be a date and time with its offset, such as 2026-01-31T12:00:00+01:00"
+    if not spec.choices:
+        return ""
+    allowed = frozenset(spec.choices)
+    chosen = value if spec.type == "array" else [value]
+    if all(type(each) in (str, float, int) and each in allowed for each in chosen):
+        return ""
+    named = ", ".join(map(json_form, spec.choices[:_CHOICES_SHOWN_MAX]))
+    more = ", …" if len(spec.choices) > _CHOICES_SHOWN_MAX else ""
+    return f"{'must hold only' if spec.type == 'array' else 'must be one of'} {named}{more}"
+
+
+def _is_date(text: str) -> bool:
+    return len(text) == len("2026-01-31") and is_date_time(f"{text}T00:00:00Z")
+
+
+def _fits(spec: InputSpec, value: Value) -> bool:
+    kinds = TYPES[spec.type] if spec.type is not None else ()
+    return not kinds or (isinstance(value, kinds) and (type(value) is not bool or bool in kinds))
+
+
+def _kind_of(value: Value) -> str:
+    return next((name for name in TYPES if name != "any" and _fits(InputSpec("", name), value)), "null")
+
+
+def convert_for_language_version(level: int, inputs: dict[str, Value]) -> dict[str, Value]:
+    """Level 1 calculates with float64 only, and has no bytes: what looks so is an object there. Raises InputsInvalid
+    for a number that float64 does not reach."""
+    if level == 2:
+        return inputs
+    try:
+        return {name: with_floats(value) for name, value in inputs.items()}
+    except OverflowError:
+        text = "a number is too big for language level 1, which calculates with float64; send it as a text"
+        raise InputsInvalid([ValidationIssue("inputs", text)]) from None
+
+
+def bind_inputs(
+    definition: Definition, given: Mapping[str, Value] | None, unread: Collection[str] = ()
+) -> dict[str, Value]:
+    """The inputs of one execution: those given, and defaults for the rest.
+
+    Inputs that are not declared are allowed: every entry becomes a context constant. Of those in `unread` only
+    the type is known, and checked. Raises InputsInvalid with every problem.
+    """
+    bound = convert_for_language_version(definition.level, dict(given) if given else {})
+    problems: list[ValidationIssue] = []
+    for spec in definition.inputs.values():
+        if spec.name in bound:
+            value = bound[spec.name]
+            if _fits(spec, value) and (not spec.new_keys or spec.name in unread):
+                continue
+            if value is None and spec.has_default and spec.default is None:
+                continue  # its own default, which a worker is given as a value
+            if mismatch := describe_mismatch(spec, value):
+                problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} {mismatch}"))
+        elif spec.has_default:
+            bound[spec.name] = spec.default
+        elif spec.required:
+            problems.append(ValidationIssue(f"inputs.{spec.name}", f"input {spec.name!r} is required"))
+    if problems:
+        raise InputsInvalid(problems)
+    return bound

@@ -1,0 +1,354 @@
+"""YAML into JSON, by the rules of YAML 1.2's core schema: what a plain word means, it means in JSON.
+
+`no`, `on`, `12:30:00`, `2026-01-01` and `1_000` are texts, `010` is ten, `1e3` a number. Beside the core schema there
+is the one thing that people use everywhere: `<<: *defaults` takes over the entries of other mappings. What JSON cannot
+say, or what two readers understand in two ways, is refused with its place: a key that is given twice, `.nan`, tags of
+one's own, several documents.
+
+Built from the parser's events, without recursion. Aliases share what they stand for, and what they would add to the
+JSON is counted before: a few lines cannot become gigabytes.
+"""
+
+from __future__ import annotations
+
+import io
+import itertools
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import yaml
+from msgspec import Raw
+from msgspec import json as msgspec_json
+
+from node.language.loading.json_positions import TextPosition
+
+yaml_chars_max: Final = 2 * 1024 * 1024  # seconds of work; more than that is for JSON
+json_bytes_max: Final = 10 * 1024 * 1024  # of what it becomes, aliases written out; a node takes no more
+depth_max: Final = 100
+digits_max: Final = 3000  # Python writes no number that is much longer
+warnings_max: Final = 20
+
+# libyaml is 20 times as fast; a build of PyYAML may lack it.
+_PARSER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+
+_BOOLEANS: Final = {
+    "true": True, "True": True, "TRUE": True, "false": False, "False": False, "FALSE": False,
+}  # fmt: skip
+_NULLS: Final = frozenset(("", "~", "null", "Null", "NULL"))
+_NUMBER: Final = re.compile(r"([-+]?)([0-9]*)(?:\.([0-9]*))?(?:[eE]([-+]?[0-9]+))?", re.ASCII)
+_OCTAL_OR_HEX: Final = re.compile(r"0o[0-7]+|0x[0-9a-fA-F]+", re.ASCII)
+_NOT_FINITE: Final = re.compile(r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)", re.ASCII)
+_INVALID_CHARACTER: Final = re.compile(
+    "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufffe\uffff]"
+)
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_TEXT_TAG: Final = "tag:yaml.org,2002:str"
+_MERGE: Final = "<<"
+_QUOTES: Final = "put it in quotes if it is a text"
+
+
+class YamlInvalid(ValueError):
+    """The text is no YAML, or says what JSON cannot say."""
+
+    def __init__(self, message: str, position: TextPosition) -> None:
+        super().__init__(message)
+        self.message = message
+        self.position = position
+
+
+@dataclass(slots=True)
+class PositionTree:
+    """Where a value stands, and the values in it."""
+
+    position: TextPosition
+    children: dict[str | int, PositionTree] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class YamlWarning:
+    """What may mean something else to the one who wrote it."""
+
+    path: str
+    message: str
+    position: TextPosition
+
+
+@dataclass(frozen=True, slots=True)
+class ParsedYaml:
+    """What a text says."""
+
+    json: str
+    positions: PositionTree
+    warnings: tuple[YamlWarning, ...]
+
+
+def read_yaml(text: str) -> ParsedYaml:
+    """The JSON that one document of YAML means. Raises YamlInvalid for the first thing that is wrong."""
+    invalid = _INVALID_CHARACTER.search(text)
+    if invalid is not None:
+        line_start = text.rfind("\n", 0, invalid.start()) + 1
+        position = TextPosition(text.count("\n", 0, invalid.start()) + 1, invalid.start() - line_start + 1)
+        raise YamlInvalid(f"YAML has no character U+{ord(invalid[0]):04X}", position)
+    if len(text) > yaml_chars_max:
+        raise YamlInvalid(
+            f"more than {yaml_chars_max} characters of YAML; write so much as JSON", TextPosition(1, 1)
+        )
+    reader = _Reader(text)
+    for event in _events(text):
+        reader.handle_event(event)
+    root = reader.root or _Node(None, PositionTree(TextPosition(1, 1)), 0, 0)
+    return ParsedYaml(msgspec_json.encode(root.value).decode(), root.positions, tuple(reader.warnings))
+
+
+def _events(text: str) -> Iterator[yaml.Event]:
+    try:
+        yield from yaml.parse(text, Loader=_PARSER)
+    except yaml.MarkedYAMLError as error:
+        mark = error.problem_mark or error.context_mark
+        position = TextPosition(1, 1) if mark is None else TextPosition(mark.line + 1, mark.column + 1)
+        raise YamlInvalid(_explain_error(error, text, position), position) from None
+
+
+@dataclass(frozen=True, slots=True)
+class _Node:
+    """A value that is complete."""
+
+    value: Any
+    positions: PositionTree
+    size: int  # of its JSON, about
+    depth: int
+
+
+@dataclass(slots=True)
+class _OpenCollection:
+    """A mapping or a sequence whose end has not come."""
+
+    value: dict[str, Any] | list[Any]
+    positions: PositionTree
+    anchor: str | None
+    size_before: int
+    depth: int = 0
+    key: str | None = None  # whose value comes next
+    is_merge: bool = False
+    key_lines: dict[str, int] = field(default_factory=dict)
+    merged: list[_Node] = field(default_factory=list)
+
+
+class _Reader:
+    """Owner of everything that is open while the events of one document come in."""
+
+    def __init__(self, text: str) -> None:
+        self.root: _Node | None = None
+        self.warnings: list[YamlWarning] = []
+        self._text = text
+        self._open: list[_OpenCollection] = []
+        self._anchors: dict[str, _Node | None] = {}  # None: its end has not come
+        self._size = 0
+
+    def handle_event(self, event: yaml.Event) -> None:
+        """The next event."""
+        mark = event.start_mark
+        assert mark is not None
+        position = TextPosition(mark.line + 1, mark.column + 1)
+        match event:
+            case yaml.ScalarEvent():
+                self._scalar(event, position)
+            case yaml.CollectionStartEvent():
+                self._begin(event, position, mark.index)
+            case yaml.CollectionEndEvent():
+                self._end()
+            case yaml.AliasEvent():
+                self._alias(event.anchor or "", position)
+            case yaml.DocumentStartEvent() if self.root is not None:
+                raise YamlInvalid("a second document begins here, and a file has one", position)
+
+    # --- single values --------------------------------------------------------------------------------------
+
+    def _scalar(self, event: yaml.ScalarEvent, position: TextPosition) -> None:
+        text: str = event.value
+        is_plain = not event.style and event.tag is None
+        if _SURROGATE.search(text):
+            raise YamlInvalid("half of a surrogate pair is no character", position)
+        self._grow(len(text) + 4, position)
+        if self._wants_key():
+            self._key(text, position, is_plain=is_plain)
+            return
+        if event.tag not in (None, "!", _TEXT_TAG):
+            raise YamlInvalid(
+                f"{_format_tag(event.tag)} is a tag, and only !!str is read: {_QUOTES}", position
+            )
+        value = self._resolved(text, position) if is_plain else text
+        node = _Node(value, PositionTree(position), len(text) + 4, 0)
+        if event.anchor is not None:
+            self._anchors[event.anchor] = node
+        self._add(node, position)
+
+    def _resolved(self, text: str, position: TextPosition) -> Any:
+        """A plain word by the core schema; a number as its JSON text."""
+        if text in _NULLS:
+            return None
+        if text in _BOOLEANS:
+            return _BOOLEANS[text]
+        if text[0] not in "0123456789+-.":
+            return text
+        if _NOT_FINITE.fullmatch(text):
+            raise YamlInvalid(f"JSON has no number {text}: {_QUOTES}", position)
+        is_based = _OCTAL_OR_HEX.fullmatch(text) is not None
+        found = _NUMBER.fullmatch(text)
+        if not is_based and (found is None or not (found[2] or found[3])):
+            return text
+        if len(text) > digits_max:
+            raise YamlInvalid(f"a number has {digits_max} digits at most: {_QUOTES}", position)
+        if found is None:
+            return Raw(str(int(text, 0)).encode())
+        sign, whole, fraction, exponent = found.groups()
+        number = whole.lstrip("0") or "0"
+        if number != whole and whole and fraction is None and exponent is None:
+            self._warn(f"{text} is read as the number {number}; to keep its zeros, {_QUOTES}", position)
+        number = f"-{number}" if sign == "-" else number
+        number += f".{fraction}" if fraction else ""
+        return Raw((number if exponent is None else f"{number}e{exponent}").encode())
+
+    # --- mappings and sequences -----------------------------------------------------------------------------
+
+    def _begin(self, event: yaml.CollectionStartEvent, position: TextPosition, index: int) -> None:
+        is_mapping = isinstance(event, yaml.MappingStartEvent)
+        if self._wants_key():
+            is_template = is_mapping and self._text[index - 1 : index + 1] == "{{"
+            raise YamlInvalid(_TEMPLATE if is_template else "a key must be a text", position)
+        if event.tag not in (None, "!"):
+            raise YamlInvalid(f"{_format_tag(event.tag)} is a tag, and only !!str is read", position)
+        if event.anchor is not None:
+            self._anchors[event.anchor] = None
+        self._open.append(
+            _OpenCollection({} if is_mapping else [], PositionTree(position), event.anchor, self._size)
+        )
+        self._check_depth(len(self._open), position)
+        self._grow(2, position)
+
+    def _end(self) -> None:
+        ended = self._open.pop()
+        if isinstance(ended.value, dict):
+            for source in ended.merged:
+                for key, value in source.value.items():
+                    if key not in ended.value:
+                        ended.value[key] = value
+                        ended.positions.children[key] = source.positions.children[key]
+        node = _Node(ended.value, ended.positions, self._size - ended.size_before, ended.depth + 1)
+        if ended.anchor is not None:
+            self._anchors[ended.anchor] = node
+        self._add(node, ended.positions.position)
+
+    def _alias(self, name: str, position: TextPosition) -> None:
+        if self._wants_key():
+            raise YamlInvalid("a key must be a text, and no alias", position)
+        if name not in self._anchors:
+            raise YamlInvalid(f"*{name} stands for what &{name} names, and nothing does: {_QUOTES}", position)
+        node = self._anchors[name]
+        if node is None:
+            raise YamlInvalid(f"*{name} stands inside of what &{name} names: it would have no end", position)
+        self._grow(node.size, position)
+        self._check_depth(len(self._open) + node.depth, position)
+        self._add(node, position)
+
+    def _wants_key(self) -> bool:
+        return bool(self._open) and isinstance(self._open[-1].value, dict) and self._open[-1].key is None
+
+    def _key(self, text: str, position: TextPosition, *, is_plain: bool) -> None:
+        mapping = self._open[-1]
+        if is_plain and not text:
+            raise YamlInvalid("a key is missing before the colon", position)
+        if text in mapping.key_lines:
+            lines = f"in lines {mapping.key_lines[text]} and {position.line}"
+            raise YamlInvalid(f"{text[:100]!r} is given twice in one mapping, {lines}", position)
+        mapping.key_lines[text] = position.line
+        mapping.key = text
+        mapping.is_merge = is_plain and text == _MERGE
+
+    def _add(self, node: _Node, position: TextPosition) -> None:
+        """Where it belongs: a complete value ends an entry or an item."""
+        if not self._open:
+            self.root = node
+            return
+        parent = self._open[-1]
+        parent.depth = max(parent.depth, node.depth)
+        if isinstance(parent.value, list):
+            parent.positions.children[len(parent.value)] = node.positions
+            parent.value.append(node.value)
+            return
+        key, parent.key = parent.key or "", None
+        if parent.is_merge:
+            parent.merged = _mappings_in(node, position)
+            return
+        parent.value[key] = node.value
+        parent.positions.children[key] = node.positions
+
+    # --- limits, and what is told ---------------------------------------------------------------------------
+
+    def _grow(self, size: int, position: TextPosition) -> None:
+        self._size += size
+        if self._size > json_bytes_max:
+            raise YamlInvalid(f"more than {json_bytes_max} bytes of JSON, aliases written out", position)
+
+    @staticmethod
+    def _check_depth(depth: int, position: TextPosition) -> None:
+        if depth > depth_max:
+            raise YamlInvalid(f"nested more than {depth_max} levels deep", position)
+
+    def _warn(self, message: str, position: TextPosition) -> None:
+        if len(self.warnings) < warnings_max:
+            self.warnings.append(YamlWarning(self._path(), message, position))
+
+    def _path(self) -> str:
+        """Of the value that comes next: `nodes[3].data.op`."""
+        parts = [
+            f"[{len(level.value)}]" if isinstance(level.value, list) else f".{level.key}"
+            for level in self._open
+        ]
+        return "".join(parts).removeprefix(".")
+
+
+def _format_tag(tag: str | None) -> str:
+    return (tag or "").replace("tag:yaml.org,2002:", "!!")
+
+
+def _mappings_in(node: _Node, position: TextPosition) -> list[_Node]:
+    """What `<<` takes over: a mapping, or several in the order of their weight."""
+    if isinstance(node.value, dict):
+        return [node]
+    items = node.value if isinstance(node.value, list) else [None]
+    if not all(isinstance(item, dict) for item in items):
+        raise YamlInvalid(f"{_MERGE} takes over the entries of a mapping, and this is none", position)
+    return [_Node(item, node.positions.children[index], 0, 0) for index, item in enumerate(items)]
+
+
+_TEMPLATE: Final = 'a text that begins with {{ looks like a mapping: put it in quotes, "{{ … }}"'
+_BEGINS_WITH_TEMPLATE: Final = re.compile(r"\s*(?:- +)*(?:[^\s:]+: +)?\{\{")
+
+
+def _explain_error(error: yaml.MarkedYAMLError, text: str, position: TextPosition) -> str:
+    """What is wrong, for people who do not know the parser's words."""
+    before, line = ["", *itertools.islice(io.StringIO(text), max(0, position.line - 2), position.line)][-2:]
+    character = line[position.column - 1 : position.column]
+    problem, context = str(error.problem or ""), str(error.context or "")
+    if character == "\t" or "tab character" in problem:
+        return "a tab: lines are indented by spaces in YAML"
+    if "\xa0" in before + line:
+        return "a no-break space (U+00A0) stands here or in the line above where a space should"
+    if _BEGINS_WITH_TEMPLATE.match(line):
+        return _TEMPLATE
+    if "block scalar" in context:
+        return f"> and | begin a text that stands in the lines below: {_QUOTES}"
+    if "quoted scalar" in context and "end of stream" in problem and error.context_mark is not None:
+        return f"the quote that opens in line {error.context_mark.line + 1} is not closed"
+    if "cannot start any token" in problem:
+        return f"a text cannot begin with {character}: put it in quotes"
+    if problem.startswith("mapping values are not allowed"):
+        return (
+            "a colon that is no part of a mapping: is the line indented as its neighbours, with a space after each "
+            "colon? A text with a colon and a space in it needs quotes"
+        )
+    found = f"{context}, {problem}" if context else problem
+    return f"{found}: is the line indented as its neighbours? A text with special characters needs quotes"

@@ -1,0 +1,208 @@
+"""The steps of a trial on a sample that stand for others: they fill in their fields, and give what the sample has.
+
+Their data is `{"type", "fields"}` of the step that they stand for. Where that waits, its own function makes the
+result, of what the sample says has come. Nothing here waits, or uses a service but the clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from types import MappingProxyType
+from typing import Any, Final
+from urllib.parse import quote
+
+from node.language.steps.base import RunState, Services, Step, StepFailed, StepType, Suspend
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.shapes import rendered_data_problem
+from node.language.v2.step_types import SHAPES
+from node.language.v2.steps import approval, control
+from node.language.v2.steps.approval_decisions import DECISIONS, approver_requirements_of
+from node.language.v2.steps.expression_steps import scope_of
+from node.language.values import Value
+
+SAMPLED: Final = "$sampled"
+SAMPLED_APPROVAL: Final = "$asked"
+"""Stands for an approval: it is a loop over the reminders that the sample has."""
+SAMPLE: Final = "$sample"
+"""Among the given values: the sample, without its inputs."""
+TASK_POSITION: Final = "$place"
+"""Among the given values, of each task: the numbers of the rounds around it, and which try it is."""
+MISSING: Final = "sample_missing"
+ENDS_TEST_RUN: Final = "$sample_missing"
+"""The type of the error MISSING: it ends the execution, whatever would take or repeat another failure."""
+
+EACH, ATTEMPTS, ERROR, TIMEOUT, VALUE, REMINDERS = (
+    "$each", "$attempts", "$error", "$timeout", "$value", "$reminders",
+)  # fmt: skip
+SAMPLE_ID: Final = "0" * 26
+DELAY_TYPES: Final = frozenset({"delay", "rate_limiter", "throttle"})
+"""They only take time, and need no entry."""
+
+_WAITS: Final = {
+    "delay": (control.wait_delay, control.run_delay),
+    "rate_limiter": (control.wait_rate_limiter, control.run_rate_limiter),
+    "throttle": (control.wait_throttle, control.run_throttle),
+    "wait_signal": (control.wait_signal, control.run_wait_signal),
+    "approval": (approval.wait_approval, approval.run_approval),
+    "sub_workflow": (control.wait_sub_workflow, control.run_sub_workflow),
+    "cache": (control.wait_cache, control.run_cache),
+}
+_NO_ENTRY: Final = object()
+
+
+def sample_link(name: str, *_: Any) -> str:
+    """In the place of `link(…)`: an address that leads nowhere."""
+    return f"https://example.invalid/v1/links/{SAMPLE_ID}/{quote(name, errors='replace')}/sample"
+
+
+def without_effects(services: Services, sample: Mapping[str, Value]) -> Services:
+    """What the steps of such a trial are lent: no network, no tables and no secrets, and the time of the sample."""
+    now = sample.get("now")
+    return replace(
+        services,
+        now=services.now if now is None else lambda: now,
+        http=None,
+        ask_tables=None,
+        secrets=None,
+        link=sample_link,
+    )
+
+
+def has_key(entry: Value, key: str) -> bool:
+    """Is it an object with this key?"""
+    return type(entry) is dict and key in entry
+
+
+def without_reminders(entry: Value) -> Value:
+    """What an entry of an approval has beside its reminders."""
+    return {name: each for name, each in entry.items() if name != REMINDERS} if type(entry) is dict else entry
+
+
+def _original_step(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Step:
+    """With its templates filled in and checked, as it would begin."""
+    data, kind = step.data or {}, str((step.raw or {}).get("type"))
+    if isinstance(data, StepData) and data.template is not None:
+        try:
+            data = {**data, **data.template.fill(scope_of(inputs, state, services))}
+        except ExpressionError as error:
+            raise StepFailed(f"{kind}: {error}", code="expression", retryable=False) from None
+        problem = rendered_data_problem(SHAPES[kind], data["fields"]) if _is_built_in(step) else None
+        if problem is not None:
+            raise StepFailed(f"{kind}: {problem}", code="invalid_data", retryable=False)
+    return Step(step.id, kind, data.get("fields") or {}, (step.raw or {}).get("fields") or {})
+
+
+def _is_built_in(step: Step) -> bool:
+    return not (step.raw or {}).get("own")
+
+
+def _current_entry(step: Step, state: RunState) -> tuple[Value, bool]:
+    """(that of this round and this attempt, whether one for a further attempt follows)."""
+    path, attempt = state.given.get(TASK_POSITION, ((), 1))
+    entry = state.given.get(SAMPLE, {}).get("results", {}).get(step.id, _NO_ENTRY)
+    place = f"results.{step.id}"
+    for number in path if entry is not _NO_ENTRY else ():
+        if has_key(entry, EACH):
+            entry = entry[EACH]
+        elif entry is None:
+            raise _missing_entry_error(step, f"for item {number} of its loop: {place} is null")
+        elif number < len(entry):
+            entry = entry[number]
+        else:
+            raise _missing_entry_error(
+                step, f"for item {number} of its loop: the list at {place} has only {len(entry)}"
+            )
+        place += f"[{number}]"
+    if entry is None and step.type == SAMPLED_APPROVAL:
+        raise _missing_entry_error(step, f"that it has come to: {place} is null")
+    if not has_key(entry, ATTEMPTS):
+        return entry, False
+    entries = entry[ATTEMPTS]
+    return entries[min(attempt, len(entries)) - 1], attempt < len(entries)
+
+
+def _missing_entry_error(step: Step, what: str) -> StepFailed:
+    raw = step.raw or {}
+    kind = f"{raw.get('type')}, which is not installed here" if raw.get("absent") else raw.get("type")
+    text = f"the sample has no result of the step {step.id!r} ({kind}) {what}"
+    return StepFailed(text, code=MISSING, retryable=False, type=ENDS_TEST_RUN)
+
+
+def _run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    real = _original_step(step, inputs, state, services)
+    waits = _WAITS.get(real.type) if _is_built_in(step) else None
+    if waits is not None and not isinstance(step.data, StepData):  # level 1 has only the delay
+        waits = LEVEL1["delay"].wait, LEVEL1["delay"].run  # type: ignore[assignment]
+    if waits is not None:
+        waits[0](real, inputs, state, services)  # for what it refuses
+    entry, is_retried = _current_entry(step, state)
+    if entry is _NO_ENTRY and not (waits and real.type in DELAY_TYPES):
+        raise _missing_entry_error(step, f"that it has come to; add results.{step.id}")
+    if has_key(entry, ERROR):
+        error = entry[ERROR]
+        code = error.get("code") or "failed"
+        message = error.get("message") or f"it fails with {code}, as the sample says"
+        raise StepFailed(message, code=code, retryable=is_retried, type=error.get("type") or "")
+    is_timeout = has_key(entry, TIMEOUT)
+    if is_timeout and not (waits and real.type in ("wait_signal", "approval")):
+        raise StepFailed("it takes too long, as the sample says", code="timeout", retryable=is_retried)
+    value = entry[VALUE] if has_key(entry, VALUE) else entry
+    if waits is None:
+        return value
+    state.resumed = None if is_timeout else _resume_value(real, value)
+    return waits[1](real, inputs, state, services)
+
+
+def _resume_value(real: Step, value: Value) -> Value:
+    """As a coordinator ends the wait of this step."""
+    data = real.data or {}
+    match real.type:
+        case "wait_signal":
+            return {"payload": value}
+        case "approval":
+            answer = without_reminders(value)
+            several = {DECISIONS: [answer]} if approver_requirements_of(data).needed > 1 else {}
+            return {"payload": several | answer}
+        case "sub_workflow":
+            return {"execution_id": SAMPLE_ID, "status": "completed", "final_output": value}
+        case "cache":
+            is_found = value is True if data["cache_op"] == "delete" else value is not None
+            return {"found": is_found, "value": value}
+    return None
+
+
+def _remind(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend | None:
+    """A reminder that fails does not fail its question."""
+    entry, _ = _current_entry(step, state)
+    count = int(entry[REMINDERS]) if has_key(entry, REMINDERS) else 0
+    if not count:
+        return None
+    data = _original_step(step, inputs, state, services).data or {}
+    notices: list[Value] = [example_reminder(step.id, data, index) for index in range(count)]
+    return control.spawn(notices, 1, count)
+
+
+def example_reminder(step_id: str, data: Mapping[str, Any], index: int) -> dict[str, Value]:
+    """An example of what the steps behind the port `remind` of an approval with this data get."""
+    approvers = data.get("approvers")
+    return {
+        "kind": "reminded",
+        "count": float(index + 1),
+        "title": str(data.get("title") or step_id),
+        "to": [str(each) for each in approvers] if isinstance(approvers, list) else [],
+        "by": None,
+        "text": None,
+        "step": step_id,
+        "until": None,
+    }
+
+
+SAMPLED_TYPES: Final[Mapping[str, StepType]] = MappingProxyType(
+    {
+        SAMPLED: StepType(SAMPLED, (), "pure", _run, needs_data=False),
+        SAMPLED_APPROVAL: StepType(SAMPLED_APPROVAL, (), "wait", _run, wait=_remind, needs_data=False),
+    }
+)

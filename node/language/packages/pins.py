@@ -1,0 +1,188 @@
+"""`packages` beside `nodes`: the versions that a workflow runs with, as `{"thaiyyal-postgres": "1.0.0"}`.
+
+The loader writes those of its steps at the very beginning of the canonical definition, behind a space that no other
+canonical definition has there. So they are part of the hash, are read without parsing the rest, and differ from a key
+of this name that an editor has left in a payload.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterable, Mapping
+from types import MappingProxyType
+from typing import Any, Final
+
+from node.language.definition import LoadError, ValidationIssue
+from node.language.loading.go_json import NumberText, fold_key, pairs_of
+from node.language.mocks.provided_results import TEST_RUN_TYPES
+from node.language.packages.descriptions import PackageDescription
+from node.language.steps.registry import LEVEL1
+from node.language.v2.step_types import SHAPES
+from node.language.versions.fingerprint import parse_definition_json
+
+Packages = Mapping[str, PackageDescription]
+"""By pin; of one name the newest version comes first."""
+NO_PACKAGES: Final[Packages] = MappingProxyType({})
+
+KEY: Final = "packages"
+PINS_PREFIX: Final = '{ "packages":'
+PACKAGE_STEP_HINT: Final = "; a step of a package needs a cluster that has it (`thaiyyal-node packages list`)"
+_PINNED: Final = re.compile(rb'\{ "packages":\{((?:"[a-z0-9-]+":"[\w.!+-]+",?)+)\},')
+_VERSION: Final = re.compile(r"\d[\w.!+-]{0,99}")
+_PAIR: Final = re.compile(r'"([^"]+)":"([^"]+)"')
+_BUILT_IN: Final = frozenset({"", *LEVEL1, *SHAPES, *TEST_RUN_TYPES})
+
+
+def pins_in(definition: bytes) -> tuple[str, ...]:
+    """Those of a canonical definition, as `name==version`."""
+    found = _PINNED.match(definition)
+    return tuple(map("==".join, _PAIR.findall(found[1].decode()))) if found else ()
+
+
+def with_pins(canonical: bytes, pins: tuple[str, ...]) -> bytes:
+    """The definition with just these. Without any, its key `packages` stays, and means nothing."""
+    if pins_in(canonical) == pins:
+        return canonical
+    if not pins:
+        return b"{" + canonical[2:]
+    rest = _members(pair for pair in pairs_of(parse_definition_json(canonical)) if pair[0] != KEY)
+    return f"{PINS_PREFIX}{_text(versions_of(pins))},{rest}}}".encode("utf-8", "backslashreplace")
+
+
+def versions_of(pins: Iterable[str]) -> dict[str, str]:
+    """As a workflow writes them."""
+    return {name: version for name, _, version in (pin.partition("==") for pin in pins)}
+
+
+def select_packages(
+    tree: Mapping[str, Any], packages: Packages, loaded: Collection[str]
+) -> list[PackageDescription]:
+    """Those whose steps a parsed payload uses: in the versions that it names, else in the newest that has its steps.
+
+    A type that is `loaded` stays the module's, unless its package is named or needed anyway. Raises LoadError."""
+    used, declared = custom_step_types_in(tree), tree.get(KEY)
+    named = (
+        {_normalize_name(name): (name, each) for name, each in declared.items()}
+        if isinstance(declared, dict)
+        else {}
+    )
+    needed: dict[str, set[str]] = {}
+    for package in packages.values() if used else ():
+        if steps := used & package.steps.keys():
+            needed.setdefault(package.name, set()).update(steps)
+    chosen = [
+        _select_version([each for each in packages.values() if each.name == name], steps, named.get(name))
+        for name, steps in sorted(needed.items())
+        if name in named or not steps.issubset(loaded)
+    ]
+    if chosen and declared is not None and not isinstance(declared, dict):
+        raise _load_error(
+            KEY, f"must be an object of versions, as {json.dumps(versions_of([chosen[0].pin]))}"
+        )
+    for name in sorted(named.keys() - {each.name for each in packages.values()}) if chosen else ():
+        text = f"the cluster has no package {name[:200]!r}; correct the name, take it out, or add the package"
+        raise _load_error(f"{KEY}.{named[name][0][:200]}", text)
+    return chosen
+
+
+def usable_packages_in(tree: Mapping[str, Any], packages: Packages) -> tuple[Packages, dict[str, Any]]:
+    """For who goes on without what is not installed: (the packages of which the payload names no other version than
+    there is, what its key `packages` has of them)."""
+    declared = tree.get(KEY)
+    named = (
+        {_normalize_name(name): each for name, each in declared.items()} if isinstance(declared, dict) else {}
+    )
+    available = {name: version for name, version in named.items() if f"{name}=={version}" in packages}
+    return {
+        pin: each for pin, each in packages.items() if each.name in available or each.name not in named
+    }, available
+
+
+def declared_pins_in(definition: bytes) -> list[str]:
+    """The pins that its key `packages` has the look of, whether or not they count."""
+    declared = parse_definition_json(definition).get(KEY)
+    return [
+        f"{_normalize_name(name[:200])}=={version}"
+        for name, version in (declared.items() if isinstance(declared, dict) else ())
+        if type(version) is str and _VERSION.fullmatch(version)
+    ]
+
+
+def custom_step_types_in(tree: Mapping[str, Any]) -> set[str]:
+    """The step types of a parsed payload that are not built in. It need not be valid."""
+    names = set()
+    for nodes in _values_for_key(tree, "nodes", list):
+        for node in nodes:
+            for name in _values_for_key(node, "type", str):
+                names.update(_values_for_key(node.get("data"), "step", str) if name == "task" else [name])
+    return names - _BUILT_IN
+
+
+def step_names(packages: Packages) -> Iterable[str]:
+    """Of all versions."""
+    return (name for package in packages.values() for name in package.steps)
+
+
+def package_step_hint(step_type: str) -> str:
+    """The end of a sentence about an unknown type, if it has the look of a package's."""
+    return PACKAGE_STEP_HINT if "." in step_type else ""
+
+
+def missing_package_message(pin: str) -> str:
+    """For whoever needs a version that has gone, or has never come."""
+    return f"the cluster has no package {pin}; an admin adds it with `thaiyyal-node packages add {pin}`"
+
+
+def _select_version(
+    versions: list[PackageDescription], steps: set[str], declared: tuple[str, Any] | None
+) -> PackageDescription:
+    if declared is None:
+        return next((each for each in versions if steps <= each.steps.keys()), versions[0])
+    path, version = f"{KEY}.{declared[0]}", declared[1]
+    if type(version) is not str or not _VERSION.fullmatch(version):
+        text = f'must be one version as a text, such as "{versions[0].version}"; leave it out for the newest'
+        raise _load_error(path, text)
+    found = next((each for each in versions if each.version == version), None)
+    if found is None:
+        available = ", ".join(each.version for each in versions[:10])
+        text = (
+            f"{missing_package_message(f'{versions[0].name}=={version}')}, "
+            f"or name a version that it has: {available}"
+        )
+        raise _load_error(path, text)
+    for step in sorted(steps - found.steps.keys()):
+        other = next(each.version for each in versions if step in each.steps)
+        raise _load_error(path, f"version {version} has no step type {step}; {other} has it")
+    return found
+
+
+def _load_error(path: str, text: str) -> LoadError:
+    return LoadError(f"{path}: {text}", [ValidationIssue(path, text)])
+
+
+def _values_for_key(tree: Any, key: str, kind: type) -> list[Any]:
+    """Level 1 reads keys in any letter case."""
+    pairs = pairs_of(tree) if isinstance(tree, dict) else ()
+    return [value for name, value in pairs if type(value) is kind and fold_key(name) == key]
+
+
+def _normalize_name(name: str) -> str:
+    return re.sub(r"[-_.]+", "-", name).lower()
+
+
+def _members(pairs: Iterable[tuple[str, Any]]) -> str:
+    return ",".join([f"{_text(key)}:{_text(value)}" for key, value in pairs])
+
+
+def _text(value: Any) -> str:
+    """With the numbers and the repeated keys that it was written with."""
+    if type(value) is NumberText:
+        return value
+    if type(value) is list:
+        return f"[{','.join(map(_text, value))}]"
+    return (
+        f"{{{_members(pairs_of(value))}}}"
+        if isinstance(value, dict)
+        else json.dumps(value, ensure_ascii=False)
+    )

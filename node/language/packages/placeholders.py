@@ -1,0 +1,47 @@
+"""Stand-ins for packages that are gone, with which the definition of an ended execution can still be read."""
+
+from __future__ import annotations
+
+from node.language.messages import ControlPlan
+from node.language.packages.descriptions import PackageDescription, Schema, StepTypeDescription
+from node.language.packages.pins import Packages
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.templates import compile_template
+from node.language.versions.fingerprint import parse_definition_json
+
+
+def placeholder_packages_for(definition: bytes, control: ControlPlan) -> Packages:
+    """Their steps take any fields, and count as bringing values in. A text that is no template was Code."""
+    tree = parse_definition_json(definition)
+    nodes = tree["nodes"] if control.level > 1 else ()  # level 1 has neither tasks nor templates
+    data_of = {node["id"]: node.get("data") or {} for node in nodes}
+    steps: dict[str, dict[str, StepTypeDescription]] = {pin: {} for pin in control.packages}
+    for segment in control.segments:
+        if segment.package:
+            last = segment.steps[-1]
+            name, data = control.step_types[last], data_of.get(control.step_ids[last], {})
+            if name == "task":
+                name, data = data["step"], data.get("args")
+            else:
+                data = {field: value for field, value in data.items() if field != "label"}
+            empty = StepTypeDescription(effect="read", schema={"additionalProperties": True})
+            _infer_code_fields(steps[segment.package].setdefault(name, empty).schema, data or {})
+    return {
+        pin: PackageDescription(name=pin.partition("==")[0], version=pin.partition("==")[2], steps=own)
+        for pin, own in steps.items()
+    }
+
+
+def _infer_code_fields(schema: Schema, value: object) -> None:
+    if isinstance(value, dict):
+        schema["additionalProperties"] = True
+        for name, item in value.items():
+            _infer_code_fields(schema.setdefault("properties", {}).setdefault(name, {}), item)
+    elif isinstance(value, list):
+        for item in value:
+            _infer_code_fields(schema.setdefault("items", {}), item)
+    elif type(value) is str:
+        try:
+            compile_template(value)
+        except ExpressionError:
+            schema["x-code"] = True

@@ -1,0 +1,114 @@
+"""What a workflow may write into the data of a step whose function has a schema.
+
+Code, and the name of a connection, are fixed: nothing that an execution is given can change them. Code goes to the
+function as it stands, braces too; what looks like a template in it is refused, since its author expects a value.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from node.language.definition import ValidationIssue
+from node.language.packages.descriptions import Schema
+from node.language.packages.schema_validation import validate_against_schema
+from node.language.steps.base import StepType
+from thaiyyal.contract.type_hints import has_flag
+
+_TEMPLATE: Final = re.compile(
+    r"""\{\{(?:
+        \s+[A-Za-z_]\w*(?:[.\[(][^{}]{0,200})?\s+\}\}                                      # {{ order.id }}
+        | (?:input|item|index)\s*\}\}
+        | [^{}]{0,200}?(?<![\w."])(?:inputs?|node|item|loop|secrets|variables|context|execution)\??[.\[]
+    )""",
+    re.VERBOSE,
+)
+_FOREIGN_TEMPLATE_TAG: Final = re.compile(r"\{\{\s+(?:end|else)\s+\}\}")
+
+
+def validate_step_arguments(step_type: StepType, given: Any, path: str, level: int) -> list[ValidationIssue]:
+    """Why a step is refused. For one of --load what is merely misspelt or mistyped is a warning (findings.py)."""
+    parameters = step_type.parameters
+    if parameters is None or not parameters.schema:
+        return []
+    if not isinstance(given, dict):
+        fixed = [*parameters.code, *(["connection"] if parameters.connection else [])]
+        text = f"{step_type.name} takes {' and '.join(fixed)} as fixed text: write the fields out, one by one"
+        return [ValidationIssue(path, text)] if fixed else []
+    fields = parameters.schema.get("properties", {})
+    found = [
+        each
+        for name in parameters.code
+        for each in _check_code(fields[name], given.get(name), f"{path}.{name}")
+    ]
+    name = given.get("connection") if parameters.connection else None
+    if type(name) is str and (not name or "{{" in name):
+        text = f"must be the name of a connection of type {parameters.connection}, written out: it takes no template"
+        found.append(ValidationIssue(f"{path}.connection", text))
+    if step_type.package:
+        found += validate_against_schema(
+            parameters.schema, without_editor_fields(parameters.schema, given), path, templates=level > 1
+        )
+    return found
+
+
+def looks_like_template(text: str) -> bool:
+    """Such a text is refused as Code."""
+    return _TEMPLATE.search(_FOREIGN_TEMPLATE_TAG.sub("", text)) is not None
+
+
+def without_editor_fields(schema: Schema, data: Mapping[str, Any]) -> dict[str, Any]:
+    """Without the fields that are for people and editors."""
+    known = schema.get("properties", ())
+    return {
+        name: value for name, value in data.items() if name in known or (name != "label" and name[:1] != "_")
+    }
+
+
+def code_fields(schema: Schema) -> tuple[str, ...]:
+    """Those that are Code, or have some inside."""
+    return tuple(name for name, each in schema.get("properties", {}).items() if has_flag(each, "x-code"))
+
+
+def schema_with_code(step_type: StepType, written_as: str) -> Schema | None:
+    """Of the data of a step, if there is Code in it. `written_as`: its `type`, which may be `task`."""
+    parameters = step_type.parameters
+    if parameters is None or not parameters.code:
+        return None
+    return {"properties": {"args": parameters.schema}} if written_as == "task" else parameters.schema
+
+
+def with_code_quoted(schema: Schema, value: Any) -> Any:
+    """As a template that leaves the Code in it as it is."""
+    if type(value) is str:
+        return value.replace("{{", '{{ "{{" }}') if schema.get("x-code") else value
+    if isinstance(value, list):
+        return [with_code_quoted(_subschema(schema, None), item) for item in value]
+    if isinstance(value, dict):
+        return {name: with_code_quoted(_subschema(schema, name), item) for name, item in value.items()}
+    return value
+
+
+def _subschema(schema: Schema, name: str | None) -> Schema:
+    """Of a member, or of the elements of an array."""
+    if schema.get("x-code"):
+        return schema
+    found = schema.get("items" if name is None else "additionalProperties")
+    found = schema.get("properties", {}).get(name, found)
+    return found if isinstance(found, dict) else {}
+
+
+def _check_code(schema: Schema, value: Any, path: str) -> Iterator[ValidationIssue]:
+    if isinstance(value, list):
+        for index, item in enumerate(value):
+            yield from _check_code(_subschema(schema, None), item, f"{path}[{index}]")
+    elif isinstance(value, dict):
+        for name, item in value.items():
+            yield from _check_code(_subschema(schema, name), item, f"{path}.{name[:200]}")
+    elif type(value) is str and "{{" in value and has_flag(schema, "x-code"):
+        if not schema.get("x-code"):
+            yield ValidationIssue(path, "has code in it, which no template may give: write it out")
+        elif looks_like_template(value):
+            text = "is code and takes no template, as a value could rewrite it: pass values in the step's other fields"
+            yield ValidationIssue(path, text)

@@ -1,0 +1,53 @@
+"""The steps of a package as step types of the language. They run by `Services.call_package`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from node.language.packages.descriptions import PackageDescription, StepTypeDescription
+from node.language.packages.schema_validation import validate_against_schema
+from node.language.packages.step_data import code_fields, without_editor_fields
+from node.language.steps.base import RunState, Services, Step, StepFailed, StepParameters, StepType
+from node.language.values import Value
+
+
+def step_types_of(package: PackageDescription) -> dict[str, StepType]:
+    """By name."""
+    return {name: step_type_of(package.pin, name, each) for name, each in package.steps.items()}
+
+
+def step_type_of(pin: str, name: str, described: StepTypeDescription) -> StepType:
+    """Without a pin it stands for one of --load."""
+
+    async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        if services.call_package is None:
+            text = f"step type {name} is of the package {pin}, and runs only on a node"
+            raise StepFailed(text, code="package_missing", retryable=False)
+        if inputs and described.input_field:
+            edge_input = list(inputs) if described.input_field == "inputs" else inputs[0]
+            _check(name, described, {**(step.data or {}), described.input_field: edge_input})
+        elif type(step.data) is dict:  # else it is the `Data` that the loader has checked
+            _check(name, described, step.data)
+        return await services.call_package(step, inputs)
+
+    parameters = StepParameters(
+        inputs=described.inputs,
+        input_field=described.input_field,
+        input_optional=described.input_optional,
+        fields=tuple(
+            each for each in described.schema.get("properties", ()) if each != described.input_field
+        ),
+        others=described.schema.get("additionalProperties") is not False,
+        required=tuple(described.schema.get("required", ())),
+        schema=described.schema,
+        result=described.result,
+        code=code_fields(described.schema),
+        connection=described.connection,
+        repeatable=described.repeatable,
+    )
+    return StepType(name, (), described.effect, run, needs_data=False, parameters=parameters, package=pin)
+
+
+def _check(name: str, described: StepTypeDescription, data: dict[str, Value]) -> None:
+    for problem in validate_against_schema(described.schema, without_editor_fields(described.schema, data)):
+        raise StepFailed(f"{name}: {problem.path}: {problem.message}", code="invalid_data", retryable=False)

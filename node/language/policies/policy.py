@@ -1,0 +1,367 @@
+"""The `policy` object next to a node's `data`: retries, timeouts, queue, region, priority, effect class, resources."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from node.language.durations import DurationInvalid, parse_duration_or_days
+from node.language.messages import (
+    Concurrency,
+    Fairness,
+    RateLimit,
+    Resources,
+    ResourceSize,
+    RetryPolicy,
+    StepPolicy,
+)
+from node.language.policies import resources
+from node.language.policies.placement import FIELDS as PLACE_FIELDS
+from node.language.policies.placement import PREFER as PREFER
+from node.language.policies.placement import PREFERRED
+from node.language.policies.regions import REGION, checked_region, regions_max
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError
+
+attempts_max: Final = 1_000_000
+seconds_max: Final = 366 * 86_400.0
+labels_max: Final = 64
+concurrency_max: Final = 100_000
+per_second_max: Final = 10_000.0
+burst_max: Final = 10_000
+weight_min: Final = 0.001
+weight_max: Final = 1000.0
+key_chars_max: Final = 1000
+FLOW_FIELDS: Final = ("fairness", "concurrency", "rate")
+"""Of language level 2 only: their keys are its expressions."""
+LEVEL2_FIELDS: Final = (*FLOW_FIELDS, "hedge")
+PACKAGE_RESOURCES_MESSAGE: Final = (
+    "steps of packages share the host of their package, where resources cannot be held; "
+    "use concurrency or labels"
+)
+"""Why they take no `resources`."""
+KEY_NAMES: Final = frozenset({"inputs", "tenant", "execution"})
+"""The names that every key can read. A key in a loop body can also read `item`."""
+
+_RETRY_FIELDS = frozenset(
+    {"max_attempts", "initial_interval_s", "max_interval_s", "multiplier", "jitter", "non_retryable"}
+)
+_FIELDS = frozenset(
+    {
+        "retry",
+        "timeout_s",
+        "schedule_to_start_s",
+        "heartbeat_s",
+        "queue",
+        "labels",
+        *PLACE_FIELDS,
+        "priority",
+        "effect",
+        "on_exhausted",
+        "fairness",
+        "concurrency",
+        "rate",
+        "hedge",
+        "resources",
+    }
+)
+
+
+class PolicyInvalid(ValueError):
+    """The policy cannot be read. `path` is the place inside it."""
+
+    def __init__(self, path: str, message: str) -> None:
+        super().__init__(f"policy.{path}: {message}" if path else f"policy: {message}")
+        self.path = path
+
+
+def parse_policy(data: Any) -> StepPolicy:
+    """The policy in a JSON object. Raises PolicyInvalid for unknown fields, wrong types and values out of range."""
+    if not isinstance(data, dict):
+        raise PolicyInvalid("", "must be an object")
+    _reject_unknown_fields(data, _FIELDS, "")
+    effect = data.get("effect")
+    if effect not in (None, "pure", "read", "write"):
+        raise PolicyInvalid("effect", f"must be pure, read or write, not {effect!r}")
+    on_exhausted = data.get("on_exhausted", "fail")
+    if on_exhausted not in ("fail", "pause", "dead_letter"):
+        raise PolicyInvalid("on_exhausted", f"must be fail, pause or dead_letter, not {on_exhausted!r}")
+    hedge = data.get("hedge", False)
+    if type(hedge) is not bool:
+        raise PolicyInvalid("hedge", f"must be true or false, not {hedge!r}")
+    if hedge and (data.get("concurrency") is not None or data.get("rate") is not None):
+        raise PolicyInvalid(
+            "hedge", "goes with neither concurrency nor rate: a second worker would pass the limit"
+        )
+    if hedge and data.get("resources") is not None:
+        text = "does not go with hedge: a second worker would reserve all of it again; leave one out"
+        raise PolicyInvalid("resources", text)
+    queue = data.get("queue")
+    if queue is not None and (type(queue) is not str or not queue or len(queue) > 200):
+        raise PolicyInvalid("queue", "must be a text of 1 to 200 characters")
+    return StepPolicy(
+        retry=_parse_retry(data["retry"]) if data.get("retry") is not None else None,
+        timeout_s=_seconds(data, "timeout_s"),
+        schedule_to_start_s=_seconds(data, "schedule_to_start_s"),
+        heartbeat_s=_seconds(data, "heartbeat_s"),
+        queue=queue,
+        labels=parse_labels(data.get("labels")) | parse_placement(data),
+        priority=_integer(data, "priority", 0, 9),
+        effect=effect,
+        on_exhausted=on_exhausted,
+        fairness=_parse_fairness(data["fairness"]) if data.get("fairness") is not None else None,
+        concurrency=_parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
+        rate=_parse_rate(data["rate"]) if data.get("rate") is not None else None,
+        hedge=hedge,
+        resources=_parse_resources(data["resources"]) if data.get("resources") is not None else None,
+    )
+
+
+class WorkflowPolicy(NamedTuple):
+    """The `policy` of a whole workflow: how many of its executions run at once, how often one begins, and where."""
+
+    concurrency: Concurrency | None = None
+    rate: RateLimit | None = None
+    labels: Mapping[str, str] = {}  # with those of `region` and `prefer`
+
+
+NO_POLICY: Final = WorkflowPolicy()
+WORKFLOW_FIELDS: Final = (*WorkflowPolicy._fields, *PLACE_FIELDS)
+
+
+def parse_workflow_policy(data: Any) -> WorkflowPolicy:
+    """The `policy` beside a workflow's `nodes`. Raises PolicyInvalid."""
+    if not isinstance(data, dict):
+        raise PolicyInvalid("", "must be an object")
+    _reject_unknown_fields(data, frozenset(WORKFLOW_FIELDS), "")
+    return WorkflowPolicy(
+        _parse_concurrency(data["concurrency"]) if data.get("concurrency") is not None else None,
+        _parse_rate(data["rate"]) if data.get("rate") is not None else None,
+        parse_labels(data.get("labels")) | parse_placement(data),
+    )
+
+
+def key_expressions_in(policy: StepPolicy | WorkflowPolicy) -> dict[str, str]:
+    """Place in the policy -> expression, of the keys that it names."""
+    found = {name: getattr(policy, name, None) for name in FLOW_FIELDS}
+    return {
+        f"{name}.key": part.key for name, part in found.items() if part is not None and part.key is not None
+    }
+
+
+def uses_item(key: str) -> bool:
+    """Return whether a key expression reads `item`. Such a key is evaluated for each item of the loop."""
+    try:
+        return "item" in key and "item" in compile_expression(key).names
+    except ExpressionError:
+        return False
+
+
+def item_keys_in(policy: StepPolicy | WorkflowPolicy | None) -> dict[str, str]:
+    """Return the key expressions of a policy that read `item`, by their place in the policy."""
+    return {path: key for path, key in key_expressions_in(policy).items() if uses_item(key)} if policy else {}
+
+
+def _flow_part(data: Any, name: str, fields: frozenset[str]) -> Mapping[str, Any]:
+    if not isinstance(data, dict):
+        raise PolicyInvalid(name, "must be an object")
+    _reject_unknown_fields(data, fields, f"{name}.")
+    key = data.get("key")
+    if key is not None and (type(key) is not str or not 0 < len(key) <= key_chars_max):
+        raise PolicyInvalid(f"{name}.key", f"must be an expression of 1 to {key_chars_max} characters")
+    return data
+
+
+def _parse_fairness(data: Any) -> Fairness:
+    data = _flow_part(data, "fairness", frozenset({"key", "weight"}))
+    weight = _number(data, "fairness.weight", weight_min, weight_max)
+    return Fairness(data.get("key"), 1.0 if weight is None else weight)
+
+
+def _parse_concurrency(data: Any) -> Concurrency:
+    data = _flow_part(data, "concurrency", frozenset({"key", "max", "on_full", "scope"}))
+    limit = _integer(data, "concurrency.max", 1, concurrency_max)
+    if limit is None:
+        raise PolicyInvalid("concurrency.max", "is missing: how many may be under way at once")
+    on_full = data.get("on_full", "queue")
+    if on_full not in ("queue", "cancel_oldest", "reject"):
+        raise PolicyInvalid("concurrency.on_full", f"must be queue, cancel_oldest or reject, not {on_full!r}")
+    scope = data.get("scope")
+    if scope not in (None, "workflow", "tenant"):
+        raise PolicyInvalid("concurrency.scope", f"must be workflow or tenant, not {scope!r}")
+    if scope == "tenant" and data.get("key") is None:
+        raise PolicyInvalid(
+            "concurrency.key", "is required with the scope tenant: workflows share a limit by its key"
+        )
+    return Concurrency(limit, data.get("key"), on_full, scope)
+
+
+def _parse_rate(data: Any) -> RateLimit:
+    data = _flow_part(data, "rate", frozenset({"key", "per_second", "burst"}))
+    per_second = _number(data, "rate.per_second", 1e-6, per_second_max)
+    if per_second is None:
+        raise PolicyInvalid("rate.per_second", "is missing: how many attempts may begin in a second")
+    return RateLimit(per_second, data.get("key"), _integer(data, "rate.burst", 1, burst_max) or 1)
+
+
+def _parse_resources(data: Any) -> Resources:
+    if not isinstance(data, dict):
+        raise PolicyInvalid("resources", 'must be an object, such as {"cpu": 2, "memory": "3GiB"}')
+
+    def amount(name: str, parse: Callable[[object], int]) -> int:
+        """0: it is left out."""
+        try:
+            return 0 if data.get(name) is None else parse(data[name])
+        except resources.SizeInvalid as error:
+            raise PolicyInvalid(f"resources.{name[:80]}", str(error)) from None
+
+    names = sorted(data.keys() - {resources.CPU, resources.MEMORY, resources.MEMORY_MAX})
+    if len(names) > resources.names_max:
+        text = f"too many countable things: {len(names)} (limit: {resources.names_max})"
+        raise PolicyInvalid("resources", text)
+    counts = [(name, amount(name, partial(resources.parse_count, name))) for name in names]
+    millicpu = amount(resources.CPU, resources.parse_cpu) or resources.millicpu_default
+    memory, limit = (
+        amount(name, resources.parse_memory) for name in (resources.MEMORY, resources.MEMORY_MAX)
+    )
+    memory = memory or min(resources.memory_default, limit or resources.memory_default)
+    if limit and limit < memory:
+        raise PolicyInvalid(
+            "resources.memory_max",
+            f"{data['memory_max']} is below memory, {data['memory']}: it is how far memory is doubled after "
+            "out_of_memory; raise it or leave it out",
+        )
+    return Resources(
+        ResourceSize(millicpu, memory, tuple(each for each in counts if each[1])), limit or memory
+    )
+
+
+def wait_resources_message(step_type: str) -> str:
+    """Why a step of the effect class `wait` takes no `resources`."""
+    return f"{step_type} steps only wait, and occupy no node meanwhile; give resources to the steps that do the work"
+
+
+def _parse_retry(data: Any) -> RetryPolicy:
+    if not isinstance(data, dict):
+        raise PolicyInvalid("retry", "must be an object")
+    _reject_unknown_fields(data, _RETRY_FIELDS, "retry.")
+    non_retryable = data.get("non_retryable", [])
+    if type(non_retryable) is not list or any(type(code) is not str for code in non_retryable):
+        raise PolicyInvalid("retry.non_retryable", "must be a list of error codes")
+    defaults = RetryPolicy()
+    multiplier = _number(data, "retry.multiplier", 1.0, 1000.0)
+    jitter = _number(data, "retry.jitter", 0.0, 1.0)
+    initial = _seconds(data, "retry.initial_interval_s")
+    longest = _seconds(data, "retry.max_interval_s")
+    return RetryPolicy(
+        max_attempts=_integer(data, "retry.max_attempts", 1, attempts_max) or 3,
+        initial_interval_s=defaults.initial_interval_s if initial is None else initial,
+        max_interval_s=defaults.max_interval_s if longest is None else longest,
+        multiplier=defaults.multiplier if multiplier is None else multiplier,
+        jitter=defaults.jitter if jitter is None else jitter,
+        non_retryable=tuple(non_retryable),
+    )
+
+
+def _reject_unknown_fields(data: Mapping[str, Any], known: frozenset[str], prefix: str) -> None:
+    for key in data:
+        if key not in known:
+            raise PolicyInvalid(prefix + key, f"unknown field; known are {', '.join(sorted(known))}")
+
+
+def _number(data: Mapping[str, Any], path: str, low: float, high: float) -> float | None:
+    value = data.get(path.rpartition(".")[2])
+    if value is None:
+        return None
+    if type(value) not in (int, float) or not low <= value <= high:
+        raise PolicyInvalid(path, f"must be a number from {low:g} to {high:g}")
+    return float(value)
+
+
+def _seconds(data: Mapping[str, Any], path: str) -> float | None:
+    value = data.get(path.rpartition(".")[2])
+    if value is None:
+        return None
+    if type(value) in (int, float) and 0 <= value <= seconds_max:
+        return float(value)
+    limit = f"{seconds_max:.0f} ({seconds_max / 86_400:.0f} days)"
+    raise PolicyInvalid(path, f"must be a number of seconds from 0 to {limit}{_seconds_hint(value)}")
+
+
+def _seconds_hint(value: Any) -> str:
+    """What a duration, as fields of steps take them, is here."""
+    if type(value) is not str:
+        return ""
+    try:
+        seconds = parse_duration_or_days(f"{value}s" if value.isdecimal() else value) / 1e9
+    except DurationInvalid:
+        seconds = -1.0
+    return f": write {seconds:g}, not {value[:40]!r}" if 0 <= seconds <= seconds_max else ""
+
+
+def _integer(data: Mapping[str, Any], path: str, low: int, high: int) -> int | None:
+    value = data.get(path.rpartition(".")[2])
+    if value is None:
+        return None
+    if type(value) is not int or not low <= value <= high:
+        raise PolicyInvalid(path, f"must be a whole number from {low} to {high}")
+    return value
+
+
+def required_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Without those that are only wished."""
+    return {name: value for name, value in labels.items() if not name.startswith(PREFER)}
+
+
+def code_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Required ones by which nodes may have other Python modules. A region is only a place."""
+    return {name: value for name, value in required_labels(labels).items() if name != REGION}
+
+
+def labels_text(labels: Mapping[str, str]) -> str:
+    """As `--labels` takes them."""
+    return ",".join(f"{name}={value}" for name, value in sorted(labels.items()))
+
+
+def parse_labels(data: Any) -> dict[str, str]:
+    """The `labels` of a policy. Raises PolicyInvalid."""
+    if data is None:
+        return {}
+    if not isinstance(data, dict) or any(type(value) is not str for value in data.values()):
+        raise PolicyInvalid("labels", "must be an object of texts")
+    if len(data) > labels_max:
+        raise PolicyInvalid("labels", f"too many: {len(data)} (limit: {labels_max})")
+    return dict(data)
+
+
+def parse_placement(policy: Mapping[str, Any]) -> dict[str, str]:
+    """The label that its `region` or its `prefer` stands for. Raises PolicyInvalid."""
+    region, prefer = policy.get("region"), policy.get("prefer")
+    if region is not None and prefer is not None:
+        text = (
+            "does not go with region: only nodes of that region run it, whatever is preferred; leave one out"
+        )
+        raise PolicyInvalid("prefer", text)
+    if region is not None:
+        if type(region) is not str:
+            several = '; for several write "prefer"' if type(region) is list else ""
+            raise PolicyInvalid("region", f'must be the name of one region, such as "us-east"{several}')
+        return {REGION: _region(region, "region")}
+    if prefer is None:
+        return {}
+    if type(prefer) is not list or not 0 < len(prefer) <= regions_max or {*map(type, prefer)} != {str}:
+        text = f'must be a list of 1 to {regions_max} regions, the best first, such as ["us-east", "eu-west"]'
+        hint = f'; a label is wished by "labels": {{"{PREFER}zone": "a"}}' if isinstance(prefer, dict) else ""
+        raise PolicyInvalid("prefer", text + hint)
+    for at, name in enumerate(prefer):
+        if _region(name, "prefer") in prefer[:at]:
+            raise PolicyInvalid("prefer", f"names {name} twice; leave one out")
+    return {PREFERRED: ",".join(prefer)}
+
+
+def _region(name: str, path: str) -> str:
+    try:
+        return checked_region(name)
+    except ValueError as error:
+        raise PolicyInvalid(path, str(error)) from None

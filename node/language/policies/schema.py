@@ -1,0 +1,163 @@
+"""The JSON Schema of policies, of a step and of a whole workflow: a part of workflow/schema.py."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from node.language.catalogue.entry import FieldDoc
+from node.language.catalogue.policies import POLICY, WORKFLOW_POLICY
+from node.language.messages import RetryPolicy
+from node.language.policies import policy, resources
+from node.language.policies.regions import NAME, region_name_chars_max, regions_max
+
+Json = dict[str, Any]
+
+
+def policy_schema() -> Json:
+    """Of a step."""
+    seconds: Json = {"type": ["number", "null"], "minimum": 0, "maximum": policy.seconds_max}
+    defaults = RetryPolicy()
+    retry: Json = {
+        "type": ["object", "null"],
+        "properties": {
+            "max_attempts": {
+                "type": ["integer", "null"],
+                "minimum": 1,
+                "maximum": policy.attempts_max,
+                "default": 3,
+            },
+            "initial_interval_s": {**seconds, "default": defaults.initial_interval_s},
+            "max_interval_s": {**seconds, "default": defaults.max_interval_s},
+            "multiplier": {
+                "type": ["number", "null"],
+                "minimum": 1,
+                "maximum": 1000,
+                "default": defaults.multiplier,
+            },
+            "jitter": {"type": ["number", "null"], "minimum": 0, "maximum": 1, "default": defaults.jitter},
+            "non_retryable": {"type": "array", "items": {"type": "string"}},
+        },
+        "additionalProperties": False,
+    }
+    schema = {
+        "type": "object",
+        "properties": {
+            "retry": retry,
+            "timeout_s": seconds,
+            "schedule_to_start_s": seconds,
+            "heartbeat_s": seconds,
+            "queue": {"type": ["string", "null"], "minLength": 1, "maxLength": 200},
+            "labels": _labels(),
+            **_placement(),
+            "priority": {"type": ["integer", "null"], "minimum": 0, "maximum": 9},
+            "effect": {"enum": ["pure", "read", "write", None]},
+            "on_exhausted": {"enum": ["fail", "pause", "dead_letter"], "default": "fail"},
+            **_flow_control(),
+            "resources": _resources(),
+        },
+        "additionalProperties": False,
+    }
+    return _with_descriptions(schema, POLICY)
+
+
+def _with_descriptions(record: Json, notes: Mapping[str, FieldDoc], above: str = "") -> Json:
+    """The schema of an object with the notes of its fields, which go by their dotted paths."""
+    fields = {}
+    for name, field in record["properties"].items():
+        note = notes[above + name]
+        inner = _with_descriptions(field, notes, f"{above}{name}.") if "properties" in field else field
+        fields[name] = inner | note.keywords("expression" if name == "key" else "plain")
+    return {**record, "properties": fields}
+
+
+def workflow_policy_schema() -> Json:
+    """Of a whole workflow."""
+    fields = {**_flow_control(), "labels": _labels(), **_placement()}
+    schema = {
+        "type": ["object", "null"],
+        "properties": {name: fields[name] for name in policy.WORKFLOW_FIELDS},
+        "additionalProperties": False,
+    }
+    return _with_descriptions(schema, WORKFLOW_POLICY)
+
+
+def _resources() -> Json:
+    """The bounds of what is written as a text are the loader's alone."""
+    number = r"[0-9]+(\.[0-9]+)?\s*"
+    memory = {"type": ["string", "null"], "pattern": rf"^\s*{number}[KMGTPkmgtp]([Ii][Bb]?|[Bb])\s*$"}
+    own = {
+        resources.CPU: {
+            "type": ["number", "string", "null"],
+            "minimum": resources.millicpu_min / 1000,
+            "maximum": resources.millicpu_max // 1000,
+            "pattern": rf"^\s*{number}m?\s*$",
+        },
+        resources.MEMORY: memory,
+        resources.MEMORY_MAX: memory,
+    }
+    return {
+        "type": ["object", "null"],
+        "properties": own,
+        "propertyNames": {"pattern": f"^{resources.NAME.pattern}$"},
+        "additionalProperties": {
+            "type": ["integer", "string", "null"],
+            "minimum": 1,
+            "maximum": resources.count_max,
+            "pattern": rf"^\s*{number}$",
+            "description": "How many of something that nodes have by `--resources`, such as `gpu`.",
+        },
+        "maxProperties": len(own) + resources.names_max,
+    }
+
+
+def _labels() -> Json:
+    return {
+        "type": ["object", "null"],
+        "additionalProperties": {"type": "string"},
+        "maxProperties": policy.labels_max,
+    }
+
+
+def _placement() -> Json:
+    """That a policy has only one of the two is the loader's to say."""
+    name = {"pattern": f"^{NAME.pattern}$", "maxLength": region_name_chars_max}
+    return {
+        "region": {"type": ["string", "null"], **name},
+        "prefer": {
+            "type": ["array", "null"],
+            "items": {"type": "string", **name},
+            "minItems": 1,
+            "maxItems": regions_max,
+            "uniqueItems": True,
+        },
+    }
+
+
+def _flow_control() -> Json:
+    """Of language level 2."""
+    key: Json = {
+        "type": ["string", "null"],
+        "minLength": 1,
+        "maxLength": policy.key_chars_max,
+    }
+
+    def part(required: list[str], **properties: Json) -> Json:
+        return {
+            "type": ["object", "null"],
+            "properties": {"key": key, **properties},
+            "required": required,
+            "additionalProperties": False,
+        }
+
+    weight = {"type": ["number", "null"], "minimum": policy.weight_min, "maximum": policy.weight_max}
+    most = {"type": "integer", "minimum": 1, "maximum": policy.concurrency_max}
+    on_full = {"enum": ["queue", "cancel_oldest", "reject"], "default": "queue"}
+    per_second = {"type": "number", "minimum": 1e-6, "maximum": policy.per_second_max}
+    burst = {"type": ["integer", "null"], "minimum": 1, "maximum": policy.burst_max, "default": 1}
+    return {
+        "hedge": {"type": "boolean", "default": False},
+        "fairness": part([], weight=weight),
+        "concurrency": part(["max"], max=most, on_full=on_full, scope={"enum": ["workflow", "tenant", None]}),
+        "rate": part(["per_second"], per_second=per_second, burst=burst),
+    }

@@ -1,0 +1,626 @@
+"""Running steps: a whole workflow in this process, or one segment of it for a coordinator.
+
+The walk over the steps is one generator that runs plain steps itself and hands the others out: a step that awaits,
+a wait. Its two drivers differ only in what they do with those. Results and errors are the original's; what it does
+not have is added beside them (timings, codes, the results of a failed execution).
+
+Clocks: only durations are measured here, for `timings` and for the time limit of a local run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import logging
+from collections.abc import Callable, Generator, Mapping, Sequence
+from copy import copy
+from dataclasses import dataclass, field
+from time import perf_counter_ns
+from typing import Any, Final
+
+from node.language import codec
+from node.language.analysis.version_hints import is_version_2_type, needs_version_2
+from node.language.codec import CodecError
+from node.language.definition import Definition, LoadError
+from node.language.durations import format_duration
+from node.language.errors import StepFailed
+from node.language.graph import inputs_of, is_satisfied
+from node.language.inputs import bind_inputs, convert_for_language_version
+from node.language.messages import (
+    BREAKPOINT,
+    SegmentResult,
+    Spawn,
+    StepError,
+    Task,
+    Usage,
+    Wait,
+    steps_to_run,
+    try_number_of,
+)
+from node.language.mocks.provided_results import GIVEN, apply_provided_state, extract_provided_values
+from node.language.mocks.sample_steps import SAMPLE, TASK_POSITION, without_effects
+from node.language.plan import Plan, StepPlan, compile_plan
+from node.language.runtime.breakpoints import BreakpointEvaluator
+from node.language.runtime.input_digest import compute_input_digest
+from node.language.steps.base import RunState, Services, Suspend
+from node.language.v2.expressions.numeric_strings import log_warnings
+from node.language.v2.plan import ITEM, context_names
+from node.language.v2.value_previews import preview_value
+from node.language.values import Value
+
+__all__ = [
+    "LocalRunResult",
+    "initial_task_state",
+    "run_local",
+    "run_local_async",
+    "run_segment",
+    "run_segment_now",
+]
+
+log = logging.getLogger(__name__)
+
+_NO_SERVICES: Final = Services()
+_NO_OUTER: Final = codec.encode("outer") + codec.encode(None)
+
+
+class _WalkAborted(Exception):
+    """A step failed; ends the walk."""
+
+    def __init__(self, error: StepError, retry_after_s: int = 0) -> None:
+        super().__init__(error.message)
+        self.error = error
+        self.retry_after_s = retry_after_s
+
+
+@dataclass(frozen=True, slots=True)
+class _Handover:
+    """A step that the walk cannot run itself. The driver sends its result, or None after a wait."""
+
+    step: StepPlan
+    inputs: Sequence[Value]
+    suspend: Suspend | None  # None: the step awaits
+
+
+# Called with each result; returns what the following steps see (a round trip through the codec, for one).
+_AfterStep = Callable[[StepPlan, Value], Value]
+_Walk = Generator[_Handover, Any, None]
+
+
+def _walk(
+    steps: Sequence[StepPlan],
+    state: RunState,
+    services: Services,
+    after_step: _AfterStep | None,
+    resumed: int | None = None,
+) -> _Walk:
+    """Run `steps` in order. `state.results` gets every result; raises _Stopped at the first error.
+
+    `resumed` is the index of a step whose wait is over; `state.resumed` then has the value that ended it.
+    """
+    results = state.results
+    executions_max = services.settings.max_node_executions
+    for step in steps:
+        inputs = step.inputs_of(step.sources, results)
+        if inputs is None:
+            continue
+        try:
+            state.executions += 1
+            if 0 < executions_max < state.executions:
+                raise StepFailed(
+                    f"maximum node executions exceeded: {state.executions} (limit: {executions_max})",
+                    code="limit_exceeded",
+                    retryable=False,
+                )
+            step_type = step.step_type
+            if step_type is None:
+                text = f"no executor registered for type: {step.type}"
+                if is_version_2_type(step.type):
+                    text += f"; {needs_version_2('this step type')}"
+                raise StepFailed(text, code="unknown_step_type", retryable=False)
+            if step.step.data is None and step_type.needs_data:
+                raise StepFailed(f"expected {step_type.data_name}, got <nil>", retryable=False)
+            if step.effect == "write" and services.is_write_cancelled and services.is_write_cancelled():
+                # An earlier step of this task may have seen `ctx.cancelled` and returned an incomplete result.
+                text = "the execution was cancelled before the step started"
+                raise StepFailed(text, code="cancelled", retryable=False, in_doubt=False)
+            if step_type.wait is not None and step.index != resumed:
+                suspend = step_type.wait(step.step, inputs, state, services)
+                if suspend is not None:
+                    log_warnings(state.execution_id, step.id, state.warnings)
+                    yield _Handover(step, inputs, suspend)
+            if step_type.is_async:
+                value = yield _Handover(step, inputs, None)
+            else:
+                value = step_type.run(step.step, inputs, state, services)
+            if type(value) is Suspend:  # a loop asks for another round
+                log_warnings(state.execution_id, step.id, state.warnings)
+                yield _Handover(step, inputs, value)
+            if after_step is not None:
+                value = after_step(step, value)
+        except _WalkAborted:
+            raise
+        except StepFailed as error:
+            raise _WalkAborted(_step_error(step, error, state), error.retry_after_s) from error
+        except CodecError as error:
+            failed = StepFailed(
+                f"the result cannot be passed on: {error}", code="result_invalid", retryable=False
+            )
+            raise _WalkAborted(_step_error(step, failed, state)) from error
+        except RecursionError as error:
+            failed = StepFailed("a value is too deeply nested", code="too_deep", retryable=False)
+            raise _WalkAborted(_step_error(step, failed, state)) from error
+        except MemoryError:
+            raise
+        except Exception as error:
+            log.exception(
+                "step type raised an error of its own",
+                extra={"event": "workflow.step_fault", "step_id": step.id, "step_type": step.type},
+            )
+            text = f"internal error in step type {step.type}: {type(error).__name__}: {error}"
+            raise _WalkAborted(_step_error(step, StepFailed(text, code="internal"), state)) from error
+        finally:
+            if state.warnings:
+                log_warnings(state.execution_id, step.id, state.warnings)
+        results[step.id] = value
+
+
+def _step_error(step: StepPlan, error: StepFailed, state: RunState) -> StepError:
+    """The original's text at level 1; at level 2 the step is named beside it, and the item of a loop."""
+    message = f"error executing node {step.id}: {error.text}" if step.inputs_of is inputs_of else error.text
+    item = preview_value(state.loop["item"]) if state.loop is not None else ""
+    return StepError(error.code, message, step.id, error.retryable, error.type, item, in_doubt=error.in_doubt)
+
+
+# --- a whole workflow in this process -------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class LocalRunResult:
+    """How a local run ended. `node_results` has what finished, also when it failed."""
+
+    execution_id: str
+    workflow_id: str
+    node_results: Mapping[str, Value]
+    final_output: Value
+    error: StepError | None = None
+    stage: str = "run"  # load: the definition was refused and nothing ran
+    state: RunState = field(repr=False, default_factory=RunState)
+
+    @property
+    def ok(self) -> bool:
+        return self.error is None
+
+
+def run_local(
+    workflow: Definition | Plan,
+    inputs: Mapping[str, Value] | None = None,
+    services: Services = _NO_SERVICES,
+    *,
+    execution_id: str = "",
+    task_boundaries: bool = False,
+) -> LocalRunResult:
+    """Run a workflow to its end, blocking. Never raises for what a workflow can do wrong: see Result.error.
+
+    With `task_boundaries` every result and the whole state pass through the codec after each step, as they do
+    between tasks. Must not be called from a running event loop if the workflow waits or awaits: see
+    run_local_async.
+    """
+    plan, refused = _plan_of(workflow, services, execution_id)
+    if plan is None:
+        assert refused is not None
+        return refused
+    if plan.needs_loop:
+        return asyncio.run(_run_plan(plan, inputs, services, execution_id, task_boundaries))
+    run = _LocalRun(plan, inputs, services, execution_id, task_boundaries)
+    error = run.error
+    if error is None:
+        try:
+            for handover in run.walk:
+                raise AssertionError(f"step {handover.step.id} of a plan without waits was handed out")
+        except _WalkAborted as stopped:
+            error = stopped.error
+    return run.result(error)
+
+
+async def run_local_async(
+    workflow: Definition | Plan,
+    inputs: Mapping[str, Value] | None = None,
+    services: Services = _NO_SERVICES,
+    *,
+    execution_id: str = "",
+    task_boundaries: bool = False,
+) -> LocalRunResult:
+    """As run_local, on the running event loop."""
+    plan, refused = _plan_of(workflow, services, execution_id)
+    if plan is None:
+        assert refused is not None
+        return refused
+    return await _run_plan(plan, inputs, services, execution_id, task_boundaries)
+
+
+def _plan_of(
+    workflow: Definition | Plan, services: Services, execution_id: str
+) -> tuple[Plan | None, LocalRunResult | None]:
+    if isinstance(workflow, Plan):
+        return workflow, None
+    try:
+        return compile_plan(workflow, services.settings), None
+    except LoadError as error:
+        refusal = StepError(error.code, error.text, None, retryable=False)
+        return None, LocalRunResult(execution_id, workflow.workflow_id, {}, None, refusal, stage="load")
+
+
+class _LocalRun:
+    """The state of one local run."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        inputs: Mapping[str, Value] | None,
+        services: Services,
+        execution_id: str,
+        task_boundaries: bool,
+    ) -> None:
+        self.plan = plan
+        self.state = RunState(execution_id)
+        self.error: StepError | None = None
+        self._limit_ns = services.settings.max_execution_time_ns if plan.level == 1 else 0
+        self._started_ns = perf_counter_ns()
+        try:
+            self.state.inputs = bind_inputs(plan.definition, inputs)
+            for name, value in self.state.inputs.items():
+                self.state.set_context(name, value, constant=True)
+        except LoadError as error:
+            self.error = StepError(error.code, error.text, None, retryable=False)
+        self.walk = _walk(
+            plan.steps, self.state, services, self._boundary if task_boundaries else self._check_time
+        )
+
+    def _check_time(self, step: StepPlan, value: Value) -> Value:
+        if self._limit_ns and perf_counter_ns() - self._started_ns > self._limit_ns:
+            raise _WalkAborted(self.timed_out())
+        return value
+
+    def _boundary(self, step: StepPlan, value: Value) -> Value:
+        self._check_time(step, value)
+        self.state.decode(self.state.encode())
+        return codec.decode(codec.encode(value))
+
+    def timed_out(self) -> StepError:
+        text = f"workflow execution timeout: exceeded {format_duration(self._limit_ns)}"
+        return StepError("timeout", text, None, retryable=False)
+
+    def seconds_left(self) -> float | None:
+        """Until the time limit; None without one."""
+        if not self._limit_ns:
+            return None
+        return max(0, self._started_ns + self._limit_ns - perf_counter_ns()) / 1e9
+
+    def result(self, error: StepError | None) -> LocalRunResult:
+        results = self.state.results
+        final: Value = None
+        if error is None:
+            steps = self.plan.steps
+            final = next((results[steps[i].id] for i in self.plan.terminals if steps[i].id in results), None)
+        return LocalRunResult(
+            self.state.execution_id, self.plan.workflow_id, results, final, error, state=self.state
+        )
+
+
+async def _run_plan(
+    plan: Plan,
+    inputs: Mapping[str, Value] | None,
+    services: Services,
+    execution_id: str,
+    task_boundaries: bool,
+) -> LocalRunResult:
+    run = _LocalRun(plan, inputs, services, execution_id, task_boundaries)
+    if run.error is not None:
+        return run.result(run.error)
+    try:
+        async with asyncio.timeout(run.seconds_left()):
+            await _drive(run, services)
+    except _WalkAborted as stopped:
+        return run.result(stopped.error)
+    except TimeoutError:
+        return run.result(run.timed_out())
+    return run.result(None)
+
+
+async def _drive(run: _LocalRun, services: Services) -> None:
+    step_result: Value = None
+    error: Exception | None = None
+    while True:
+        try:
+            handover = run.walk.send(step_result) if error is None else run.walk.throw(error)
+        except StopIteration:
+            return
+        step_result, error = None, None
+        try:
+            if handover.suspend is None:
+                step_result = await _await_step(handover, run.state, services)
+            else:
+                await _sleep_locally(handover.suspend, services)
+        except Exception as raised:  # the walk knows the step it belongs to
+            error = raised
+
+
+async def _await_step(handover: _Handover, state: RunState, services: Services) -> Value:
+    step_type = handover.step.step_type
+    assert step_type is not None
+    return await step_type.run(handover.step.step, handover.inputs, state, services)
+
+
+async def _sleep_locally(suspend: Suspend, services: Services) -> None:
+    if suspend.kind == "timer" and suspend.duration_s is not None:
+        await services.sleep(suspend.duration_s)
+    elif suspend.kind == "until" and suspend.until is not None:
+        await services.sleep(max(0.0, suspend.until - services.now().timestamp()))
+    else:
+        raise StepFailed(f"a local run cannot wait for a {suspend.kind}", code="needs_node", retryable=False)
+
+
+# --- one segment for a coordinator ----------------------------------------------------------------------------
+
+
+class _SegmentRun:
+    """The state of one task."""
+
+    problems: tuple[tuple[str, str], ...] = ()
+    """Of the conditions of breakpoints."""
+
+    def __init__(self, plan: Plan, task: Task, services: Services) -> None:
+        evaluator = None
+        if task.stops is not None:
+            evaluator = BreakpointEvaluator(plan, task, task.stops, services)
+            task = evaluator.task
+        self.plan = plan
+        self.task = task
+        self._services = services
+        self.segment = plan.segments[task.segment]
+        self.outputs: dict[int, bytes] = {}
+        self.timings: dict[int, tuple[int, int]] = {}
+        self._started_ns = self._step_started_ns = perf_counter_ns()
+        state = self.state = RunState(task.execution_id, task.idempotency_key)
+        steps = plan.steps
+        for index, encoded in task.inputs.items():
+            state.results[steps[index].id] = codec.decode(encoded)
+        is_test_run = GIVEN in plan.definition.step_types
+        if (task.state is None or plan.level == 2 or is_test_run or task.has_new_inputs) and (
+            task.context is not None or plan.definition.inputs
+        ):
+            given = codec.decode(task.context) if task.context is not None else None
+            state.inputs = self._bind_inputs(extract_provided_values(state, given) if is_test_run else given)
+        if task.state is not None:
+            state.decode(task.state)
+            if task.has_new_inputs:
+                _renew_context(plan, state)
+        else:
+            for name, value in state.inputs.items():
+                state.set_context(name, value, constant=True)
+        if task.item is not None:
+            state.loop = codec.decode(task.item)
+            assert state.loop is not None
+            state.results[ITEM] = state.loop["item"]
+        if is_test_run:
+            apply_provided_state(state, is_fresh=task.state is None)
+            if type(state.given.get(SAMPLE)) is dict:
+                state.given = {**state.given, TASK_POSITION: (task.path, try_number_of(task.attempt))}
+                services = without_effects(services, state.given[SAMPLE])
+        resumed: int | None = None
+        if task.resume is not None:
+            resumed = self.segment.steps[0]
+            state.resumed = codec.decode(task.resume)
+        left = steps_to_run(task, self.segment.steps)
+        if evaluator is None:
+            self.walk = _walk([steps[i] for i in left], state, services, self._record_output, resumed)
+        else:
+            self.walk = self._walk_with_breakpoints([steps[i] for i in left], evaluator, services, resumed)
+
+    def _walk_with_breakpoints(
+        self,
+        steps: Sequence[StepPlan],
+        evaluator: BreakpointEvaluator,
+        services: Services,
+        resumed: int | None,
+    ) -> _Walk:
+        """The walk of a task with breakpoints."""
+        state = condition_state = self.state
+        if evaluator.condition_state is not None:
+            condition_state = copy(state)  # with the same results
+            condition_state.decode(evaluator.condition_state)
+            if self.task.has_new_inputs:
+                _renew_context(self.plan, condition_state)
+        for step in steps:
+            inputs = step.inputs_of(step.sources, state.results)
+            if inputs is None:
+                continue
+            if step.index in evaluator.results:
+                state.results[step.id] = evaluator.results[step.index]
+                self.outputs[step.index] = codec.encode(evaluator.results[step.index])
+                continue
+            triggered = evaluator.triggered_breakpoints(step, condition_state, self.outputs)
+            self.problems = evaluator.problems
+            if triggered:
+                yield _Handover(step, inputs, Suspend(BREAKPOINT, name=" ".join(triggered)))
+            with evaluator.apply_edited_input(step, state) as edited:
+                yield from _walk([edited], state, services, self._record_output, resumed)
+
+    def _bind_inputs(self, given: Mapping[str, Value] | None) -> Mapping[str, Value]:
+        """The inputs with the defaults of the declaration. A coordinator that starts a child does not know those."""
+        try:
+            if not self.plan.definition.inputs:
+                return convert_for_language_version(self.plan.level, dict(given or {}))
+            return bind_inputs(self.plan.definition, given)
+        except LoadError as error:
+            raise _WalkAborted(StepError(error.code, error.text, None, retryable=False)) from error
+
+    def _record_output(self, step: StepPlan, value: Value) -> Value:
+        self.outputs[step.index] = codec.encode(value)
+        now_ns = perf_counter_ns()
+        started_ns = self._step_started_ns
+        self.timings[step.index] = ((started_ns - self._started_ns) // 1000, (now_ns - started_ns) // 1000)
+        self._step_started_ns = now_ns
+        return value
+
+    def finished(self, error: StepError | None = None, retry_after_s: int = 0) -> SegmentResult:
+        state: bytes | None = None
+        segment = self.segment
+        continues = segment.edges_out if error is None else segment.error_edges and self.task.level >= 7
+        if continues and segment.shared_state:
+            state = self.state.encode()
+        return SegmentResult(
+            self.outputs,
+            self._live_edges(),
+            state,
+            self.timings,
+            error,
+            usage=self._usage_with_input_digest(error)
+            if segment.effect == "read" and self._services.digests_inputs
+            else None,
+            retry_after_s=retry_after_s,
+            problems=self.problems,
+        )
+
+    def _usage_with_input_digest(self, error: StepError | None) -> Usage | None:
+        """At a breakpoint a person may have given the step another input."""
+        step = self.plan.steps[self.segment.steps[-1]]
+        has_run = step.index in self.timings if error is None else error.node == step.id
+        if not has_run or self.task.stops is not None or self.task.level < 18:
+            return None
+        return Usage(input_hash=compute_input_digest(self.plan, step, self.state, self._services))
+
+    def _live_edges(self) -> tuple[int, ...]:
+        exits = self.plan.exits.get(self.segment.index)
+        if not exits:
+            return ()
+        steps, results = self.plan.steps, self.state.results
+        return tuple(
+            edge
+            for edge, source, handle in exits
+            if source in self.outputs and (handle is None or is_satisfied(handle, results[steps[source].id]))
+        )
+
+    def waiting(self, handover: _Handover) -> SegmentResult:
+        suspend = handover.suspend
+        assert suspend is not None
+        if suspend.kind == "spawn":
+            spawn = self._spawn(handover.step, suspend.data)
+            return SegmentResult({}, (), self.task.state, {}, None, None, spawn, problems=self.problems)
+        wait = Wait(
+            handover.step.index,
+            suspend.kind,
+            suspend.duration_s,
+            suspend.until,
+            suspend.name,
+            None if suspend.data is None else codec.encode(suspend.data),
+            suspend.ask,
+        )
+        if suspend.kind == BREAKPOINT:  # results to be looked at: their steps run again, from the same state
+            return SegmentResult(self.outputs, (), None, {}, None, wait, problems=self.problems)
+        return SegmentResult({}, (), self.task.state, {}, None, wait, problems=self.problems)
+
+    def _spawn(self, step: StepPlan, request: Mapping[str, Value]) -> Spawn:
+        is_bare = self.task.level >= 3
+        outer = {} if is_bare else {"outer": self.state.loop}
+        items = [
+            codec.encode({"item": item, "index": float(index), **outer})
+            for index, item in enumerate(request["items"])
+        ]
+        carry = codec.encode(request["carry"])
+        digest = (
+            b"" if request["carry"] is not None else _digest_of(items, is_bare=is_bare)
+        )  # rounds begin anew
+        return Spawn(
+            step.index,
+            items,
+            request["max_concurrency"],
+            request["tolerated_failures"],
+            carry,
+            digest,
+            is_bare,
+        )
+
+
+def initial_task_state(plan: Plan, task: Task) -> RunState:
+    """What the first step of a task finds. Raises StepFailed, CodecError."""
+    try:
+        return _SegmentRun(plan, task, _NO_SERVICES).state
+    except _WalkAborted as stopped:
+        raise StepFailed(stopped.error.message, code=stopped.error.code, retryable=False) from None
+
+
+def _renew_context(plan: Plan, state: RunState) -> None:
+    """`context` has the inputs of this execution, but for the constants that steps have set."""
+    constant_names = {
+        name for step in plan.steps if step.type == "context_constant" for name in context_names(step.step)
+    }
+    step_constants = {name: value for name, value in state.context_consts.items() if name in constant_names}
+    state.context_consts = {**state.inputs, **step_constants}
+    state.context = {**state.context_consts, **state.context_vars}
+
+
+def _digest_of(items: Sequence[bytes], *, is_bare: bool) -> bytes:
+    """Of bare items as they were before feature level 3: a loop that failed under it goes on, too."""
+    found = hashlib.sha256()
+    for item in items:
+        if is_bare:
+            found.update((len(item) + len(_NO_OUTER)).to_bytes(8, "big") + b"\x83" + item[1:] + _NO_OUTER)
+        else:
+            found.update(len(item).to_bytes(8, "big") + item)
+    return found.digest()
+
+
+def run_segment_now(plan: Plan, task: Task, services: Services) -> SegmentResult:
+    """Run a segment that awaits nothing (it is not in `plan.async_segments`)."""
+    try:
+        run = _SegmentRun(plan, task, services)
+    except _WalkAborted as stopped:
+        return SegmentResult({}, (), None, {}, stopped.error)
+    except CodecError as error:
+        return _unreadable_task_result(error)
+    try:
+        for handover in run.walk:
+            run.walk.close()
+            return run.waiting(handover)
+    except _WalkAborted as stopped:
+        return run.finished(stopped.error, stopped.retry_after_s)
+    except CodecError as error:
+        return _unreadable_task_result(error)
+    return run.finished()
+
+
+async def run_segment(plan: Plan, task: Task, services: Services) -> SegmentResult:
+    """Run a segment. Never raises for what a step can do wrong; cancellation goes through."""
+    if task.segment not in plan.async_segments:
+        return run_segment_now(plan, task, services)
+    try:
+        run = _SegmentRun(plan, task, services)
+    except _WalkAborted as stopped:
+        return SegmentResult({}, (), None, {}, stopped.error)
+    except CodecError as codec_error:
+        return _unreadable_task_result(codec_error)
+    try:
+        step_result: Value = None
+        error: Exception | None = None
+        while True:
+            handover = run.walk.send(step_result) if error is None else run.walk.throw(error)
+            step_result, error = None, None
+            if handover.suspend is not None:
+                run.walk.close()
+                return run.waiting(handover)
+            try:
+                step_result = await _await_step(handover, run.state, services)
+            except Exception as raised:  # the walk knows the step it belongs to
+                error = raised
+    except StopIteration:
+        return run.finished()
+    except _WalkAborted as stopped:
+        return run.finished(stopped.error, stopped.retry_after_s)
+    except CodecError as codec_error:
+        return _unreadable_task_result(codec_error)
+
+
+def _unreadable_task_result(error: CodecError) -> SegmentResult:
+    failed = StepError("task_unreadable", f"the task cannot be read: {error}", None, retryable=False)
+    return SegmentResult({}, (), None, {}, failed)

@@ -1,0 +1,49 @@
+"""What can be told of the workflow that a `sub_workflow` step starts, before its templates are filled in."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from node.language.definition import Definition, ValidationIssue
+from node.language.steps.base import Step
+from node.language.v2.shapes import has_template
+from thaiyyal.api.workflows.names import VersionPin, split_name
+
+
+def static_workflow_id(name: str) -> str | None:
+    """`order` of `order`, `order@8` and `order@{{ … }}`. None: it is computed."""
+    id = name.partition("@")[0]
+    return None if has_template(id) else id
+
+
+def static_child_target(data: Mapping[str, Any]) -> tuple[str, VersionPin] | None:
+    """(id, pin); None: a template has a part in them. Raises ValueError."""
+    name, version = data["workflow_id"], data.get("version")
+    if has_template(name) or has_template(version):
+        return None
+    return split_name(name, int(version) if type(version) is float else version)
+
+
+def version_label_paths(definition: Definition) -> Iterator[str]:
+    """Where `@` or a label is written out: releases without labels would not start these."""
+    for step in _sub_workflow_steps(definition):
+        data, path = step.raw or {}, f"nodes[{step.index}].data"
+        name, version = str(data["workflow_id"]), data.get("version")
+        if "@" in name.partition("{{")[0] + name.rpartition("}}")[2]:
+            yield f"{path}.workflow_id"
+        elif type(version) is str and not has_template(version):
+            yield f"{path}.version"
+
+
+def check_child_names(definition: Definition) -> Iterator[ValidationIssue]:
+    """Warnings: any text loads as a name, and fails its step."""
+    for step in _sub_workflow_steps(definition):
+        try:
+            static_child_target(step.raw or {})
+        except ValueError as error:
+            yield ValidationIssue(f"nodes[{step.index}].data.workflow_id", str(error))
+
+
+def _sub_workflow_steps(definition: Definition) -> list[Step]:
+    return [step for step in definition.steps if step.type == "sub_workflow" and definition.level > 1]

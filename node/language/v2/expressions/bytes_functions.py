@@ -1,0 +1,97 @@
+"""Functions of expressions that take and make bytes."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+
+from node.language.charsets import codec_for_charset
+from node.language.v2.expressions.operators import kind_name
+from node.language.v2.expressions.scope import TEXT_LENGTH_MAX, ExpressionError, emulate_release_0_1
+from node.language.values import Bytes, Value
+
+_UTF8 = frozenset({"utf-8", "utf8"})
+
+
+def raw_bytes_of(value: Value) -> bytes:
+    """The bytes of a file, or of a text in UTF-8."""
+    if type(value) is Bytes:
+        return value.data
+    if type(value) is str:
+        return value.encode("utf-8", "surrogatepass")
+    raise ExpressionError(f"needs bytes or a text, got {kind_name(value)}")
+
+
+def decode_bytes(value: Bytes, encoding: Value = None) -> str:
+    """The text that bytes are in an encoding, by default that of its byte-order mark, else UTF-8."""
+    is_utf16 = encoding is None and value.data.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
+    codec = "utf-16" if is_utf16 else _codec(encoding)
+    try:
+        text = value.data.decode(codec)
+    except UnicodeError:
+        hint = 'name its encoding, as in text(file, "windows-1252"), or write base64(file)'
+        raise ExpressionError(f"these bytes are no text in {encoding or 'UTF-8'}: {hint}") from None
+    if len(text) > TEXT_LENGTH_MAX:
+        raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
+    return text.removeprefix("\ufeff")
+
+
+def to_bytes(value: Value, encoding: Value = None, type: Value = None, name: Value = None) -> Bytes:
+    """Bytes of a text in an encoding, which may be base64 or hex; or the same bytes under another type and name."""
+    for label in (type, name):
+        if label is not None and not isinstance(label, str):
+            raise ExpressionError(f"a type and a name are texts, got {kind_name(label)}")
+    if isinstance(value, Bytes):
+        return Bytes(value.data, value.type if type is None else type, value.name if name is None else name)
+    if not isinstance(value, str):
+        raise ExpressionError(f"needs a text or bytes, got {kind_name(value)}")
+    try:
+        if encoding == "base64":
+            data = base64.b64decode(value, validate=True)
+        elif encoding == "hex":
+            data = bytes.fromhex(value)
+        else:
+            data = value.encode(_codec(encoding))
+    except ValueError as error:
+        what = (
+            f"is no {encoding}"
+            if encoding in ("base64", "hex")
+            else f"cannot be written in {encoding or 'UTF-8'}"
+        )
+        raise ExpressionError(f"the text {what}: {error}") from None
+    return Bytes(data, type, name)
+
+
+def _codec(encoding: Value) -> str:
+    if encoding is None:
+        return "utf-8"
+    if type(encoding) is not str:
+        raise ExpressionError(f"an encoding is a text, got {kind_name(encoding)}")
+    codec = "utf-8" if encoding.strip().lower() in _UTF8 else codec_for_charset(encoding)
+    if not codec:
+        raise ExpressionError(
+            f"unknown encoding {encoding[:40]!r}; known are utf-8, utf-16, windows-1252 and others"
+        )
+    return codec
+
+
+def to_base64(value: Value) -> str:
+    """Raises ExpressionError for what is neither bytes nor a text."""
+    return base64.b64encode(raw_bytes_of(value)).decode()
+
+
+def from_base64(text: Value) -> Value:
+    """What is encoded: a text, or bytes where it is none."""
+    found = to_bytes(text, "base64")
+    try:
+        return found.data.decode()
+    except UnicodeDecodeError as error:
+        if emulate_release_0_1.get():
+            raise ExpressionError(f"not base64 of UTF-8 text: {error}") from None
+        return found
+
+
+def sha256(value: Value) -> str:
+    """In hex."""
+    return hashlib.sha256(raw_bytes_of(value)).hexdigest()

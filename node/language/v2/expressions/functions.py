@@ -1,0 +1,812 @@
+"""The functions of level 2. Each is a row of `FUNCTIONS`: what it takes and what it does; docs/language.md lists them.
+
+A function gets its arguments evaluated, in order. An argument that is a function (`x => …`) arrives as a Python
+callable; where one is expected, the row says so with `calls`. A bad argument raises ExpressionError that names the
+function.
+
+Keys of policies are computed where the log is applied, too, by replicas of whatever version (ADR 0011): a function that
+answers otherwise than in release 0.1.0 does so only while `as_before` is not set, and a row says what that release did
+not know (`newer_from`). What 0.2.0 does not know, or answers otherwise, needs a feature level of its own.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Iterator, Sequence
+from decimal import ROUND_HALF_UP, Context, Decimal
+from difflib import get_close_matches
+from functools import cmp_to_key
+from typing import Any, NamedTuple
+from urllib.parse import quote, unquote
+
+from node.language.steps.json_text import decode_whole
+from node.language.v2.expressions import bytes_functions, dates, operators
+from node.language.v2.expressions.date_patterns import pattern_problem
+from node.language.v2.expressions.numeric_strings import CHECKED_FUNCTIONS
+from node.language.v2.expressions.operators import kind_name, number
+from node.language.v2.expressions.scope import (
+    LIST_LENGTH_MAX,
+    TEXT_LENGTH_MAX,
+    Closure,
+    ExpressionError,
+    ExpressionScope,
+    LambdaFunction,
+    MissingValue,
+    emulate_release_0_1,
+)
+from node.language.v2.expressions.time_zones import zone_of
+from node.language.v2.steps.approval_decisions import signal_chars_max
+from node.language.v2.value_previews import describe_element
+from node.language.values import (
+    INTEGER_DIGITS_MAX,
+    Bytes,
+    Value,
+    normalize_integer,
+    parse_big_integer,
+    with_floats,
+)
+
+
+class FunctionSpec(NamedTuple):
+    """One function: least and most arguments (None: any number), positions that take `x => …`, and what it does.
+
+    `newer_from`: release 0.1.0 refuses it with so many arguments or more, 0: it does not know it. `zone`: the position
+    of the argument that names a time zone. `passes`: how many values it gives to `x => …`.
+    """
+
+    arguments_min: int
+    arguments_max: int | None
+    run: Callable[..., Value]
+    description: str
+    lambda_positions: tuple[int, ...] = ()
+    newer_from: int | None = None
+    zone: int | None = None
+    lambda_arity: int = 1
+
+
+link_to_chars_max = 254
+"""Of the address that a link is sent to: the longest one that a mail can have."""
+
+
+class FunctionCall(NamedTuple):
+    """What stands in an expression: a function, and of each argument its text if it is nothing but one."""
+
+    name: str
+    texts: tuple[str | None, ...]
+
+    def is_newer(self) -> bool:
+        """Whether release 0.1.0 refuses it."""
+        spec = FUNCTIONS.get(self.name)
+        return spec is not None and spec.newer_from is not None and len(self.texts) >= spec.newer_from
+
+    def has_zone(self) -> bool:
+        spec = FUNCTIONS.get(self.name)
+        return spec is not None and spec.zone is not None and len(self.texts) > spec.zone
+
+    def date_literals(self) -> set[str]:
+        """Texts that count as dates in UTC unless they name a zone."""
+        if self.name not in DATE_FUNCTIONS or self.has_zone():
+            return set()
+        return {text for text in self.texts[: 2 if self.name == "dateDiff" else 1] if text is not None}
+
+    def problem(self) -> str | None:
+        """Why it fails whatever its other arguments are."""
+        if self.name not in DATE_FUNCTIONS:
+            return None
+        try:
+            if self.has_zone() and (zone := self.texts[-1]) is not None:
+                zone_of(zone)
+            for unit in self.texts[_UNITS_AT.get(self.name, 9) :][:1]:
+                if unit is not None:
+                    dates.unit_of(unit)
+        except ExpressionError as error:
+            return str(error)
+        pattern = self.texts[1] if self.name == "formatDate" and len(self.texts) > 1 else None
+        return pattern_problem(pattern) if pattern is not None else None
+
+
+def bind_call(name: str, arguments: Sequence[Closure | LambdaFunction], position: int) -> Closure:
+    """A closure for a call. Raises ExpressionError for an unknown name, a wrong count or a misplaced function."""
+    if name == "now":
+        _check_count(name, 0, 0, len(arguments))
+        return lambda scope: scope.now()
+    if name == "link":
+        _check_count(name, 1, 2, len(arguments))
+        return _link(arguments, position)
+    spec = FUNCTIONS.get(name)
+    if spec is None:
+        raise ExpressionError(f"unknown function {name!r}{_suggest_function(name)}")
+    _check_count(name, spec.arguments_min, spec.arguments_max, len(arguments))
+    for at, argument in enumerate(arguments):
+        if isinstance(argument, LambdaFunction) and at not in spec.lambda_positions:
+            raise ExpressionError(f"{name} takes no function (x => …) as argument {at + 1}")
+        if at in spec.lambda_positions and not isinstance(argument, LambdaFunction):
+            raise ExpressionError(f"{name} takes a function (x => …) as argument {at + 1}")
+    if name in ("default", "coalesce", "get"):
+        return _lenient(name, spec.run, arguments, position)
+    return _call(name, spec.run, arguments, position)
+
+
+def _check_count(name: str, least: int, most: int | None, count: int) -> None:
+    if count < least or (most is not None and count > most):
+        wanted = (
+            str(least) if least == most else (f"{least} or more" if most is None else f"{least} to {most}")
+        )
+        raise ExpressionError(f"{name} takes {wanted} argument{'' if wanted == '1' else 's'}, got {count}")
+
+
+def _suggest_function(name: str) -> str:
+    suggestions = get_close_matches(name, [*FUNCTIONS, "now", "link"], n=1)
+    return f"; did you mean {suggestions[0]!r}?" if suggestions else ""
+
+
+def _link(arguments: Sequence[Closure | LambdaFunction], position: int) -> Closure:
+    closures: list[Closure] = []
+    for at, argument in enumerate(arguments):
+        if isinstance(argument, LambdaFunction):
+            raise ExpressionError(f"link takes no function (x => …) as argument {at + 1}")
+        closures.append(argument)
+
+    def text(value: Value, what: str, chars_max: int) -> str:
+        if type(value) is not str or not 0 < len(value) <= chars_max:
+            shown = f"{len(value)} characters" if type(value) is str else kind_name(value)
+            message = f"link takes {what}, a text of 1 to {chars_max} characters, got {shown}"
+            raise ExpressionError(message, position)
+        return value
+
+    def run(scope: ExpressionScope) -> Value:
+        name = text(closures[0](scope), "the id of an approval or the name of a signal", signal_chars_max)
+        to = [text(each(scope), "the address that it is sent to", link_to_chars_max) for each in closures[1:]]
+        if to and not to[0].isprintable():
+            raise ExpressionError("link takes the address that it is sent to in one line", position)
+        try:
+            return scope.link(name, *to)
+        except ExpressionError as error:
+            raise ExpressionError(f"link: {error.reason}", position) from None
+
+    return run
+
+
+def _call(
+    name: str, function: Callable[..., Value], arguments: Sequence[Closure | LambdaFunction], position: int
+) -> Closure:
+    checked = CHECKED_FUNCTIONS.get(name)
+
+    def run(scope: ExpressionScope) -> Value:
+        values = [a.caller(scope) if isinstance(a, LambdaFunction) else a(scope) for a in arguments]
+        try:
+            if scope.work_left is None:
+                return function(*values) if checked is None else checked(scope.warnings, function, *values)
+            scope.charge_work(*values)
+            result = function(*values)
+            scope.charge_work(result)
+            return result
+        except ExpressionError as error:
+            if error.position is not None:
+                raise
+            raise type(error)(f"{name}: {error.reason}", position) from None
+        except (ArithmeticError, MemoryError, ValueError) as error:
+            raise ExpressionError(f"{name} has no result: {error}", position) from error
+
+    return run
+
+
+def _lenient(
+    name: str, function: Callable[..., Value], arguments: Sequence[Closure | LambdaFunction], position: int
+) -> Closure:
+    """As _call, but an argument that is missing counts as null."""
+
+    def quiet(argument: Closure) -> Closure:
+        def run(scope: ExpressionScope) -> Value:
+            try:
+                return argument(scope)
+            except MissingValue:
+                return None
+
+        return run
+
+    return _call(
+        name, function, [a if isinstance(a, LambdaFunction) else quiet(a) for a in arguments], position
+    )
+
+
+# --- arguments --------------------------------------------------------------------------------------------
+
+
+def _array(value: Value) -> list[Value]:
+    if isinstance(value, list):
+        return value
+    plain = operators.to_plain_value(value)
+    if isinstance(plain, list):
+        return plain
+    raise ExpressionError(f"needs an array, got {kind_name(value)}")
+
+
+def _object(value: Value) -> dict[str, Value]:
+    plain = value if type(value) is dict else operators.to_plain_value(value)
+    if type(plain) is dict:
+        return plain
+    raise ExpressionError(f"needs an object, got {kind_name(value)}")
+
+
+def _text(value: Value) -> str:
+    if type(value) is str:
+        return value
+    raise ExpressionError(f"needs a text, got {kind_name(value)}")
+
+
+def _is_exact_integer(value: Value) -> bool:
+    """Whether it is a whole number that float64 may not hold, and must not lose its digits here."""
+    return type(value) is int and not emulate_release_0_1.get()
+
+
+def _integer(value: Value) -> int:
+    result = number(value, "this place")
+    if not math.isfinite(result) or result != int(result):
+        raise ExpressionError(f"needs a whole number, got {operators.number_text(result)}")
+    return int(result)
+
+
+def _numbers(arguments: Sequence[Value]) -> Sequence[Value]:
+    """The elements of one array, or the arguments themselves."""
+    items = _array(arguments[0]) if len(arguments) == 1 and not _is_number(arguments[0]) else arguments
+    if not {float, int}.issuperset(map(type, items)):
+        items = [item if type(item) is int else number(item, "each element") for item in items]
+    return items
+
+
+def _is_number(value: Value) -> bool:
+    return kind_name(value) == "number"
+
+
+def _bounded(text: str) -> str:
+    if len(text) > TEXT_LENGTH_MAX:
+        raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
+    return text
+
+
+# --- functions with more than a line ----------------------------------------------------------------------
+
+
+def text_of(value: Value) -> str:
+    """Any value as text: arrays and objects as JSON."""
+    text = operators.scalar_text(value)
+    return text if text is not None else _to_json(value)
+
+
+def _text_in(value: Value, encoding: Value = None) -> str:
+    if type(value) is Bytes:
+        return bytes_functions.decode_bytes(value, encoding)
+    if encoding is not None:
+        raise ExpressionError(f"only bytes have an encoding, got {kind_name(value)}")
+    return text_of(value)
+
+
+def _to_number(value: Value) -> Value:
+    if _is_exact_integer(value):
+        return value
+    if type(value) is str:
+        exact = None if emulate_release_0_1.get() else parse_big_integer(value.strip())
+        if exact is not None:
+            return exact
+        try:
+            result = float(value.strip()) if "_" not in value else _no_number(value)
+        except ValueError:
+            return _no_number(value)
+        if emulate_release_0_1.get() or math.isfinite(result):
+            return result
+        if value.strip().lstrip("-").isdigit():
+            raise ExpressionError(f"a whole number has up to {INTEGER_DIGITS_MAX} digits, this text has more")
+        return result if result == result else _no_number(value)  # "nan" is a name
+    if type(value) is bool:
+        return 1.0 if value else 0.0
+    return number(value, "number()")
+
+
+def _no_number(text: str) -> float:
+    raise ExpressionError(f"{text[:40]!r} is not a number")
+
+
+def _to_json(value: Value) -> str:
+    try:
+        return _bounded(operators.json_text(value))
+    except ValueError as error:
+        raise ExpressionError(f"cannot be written as JSON: {error}") from error
+
+
+def _parse_json(text: Value) -> Value:
+    try:
+        value = decode_whole(_text(text))
+        return with_floats(value) if emulate_release_0_1.get() else value
+    except ValueError as error:
+        raise ExpressionError(f"not JSON: {error}") from error
+    except RecursionError:
+        raise ExpressionError("the JSON nests too deeply") from None
+
+
+def _round(value: Value, digits: Value = 0.0) -> Value:
+    """Half away from zero, as people expect of money, and as level 1 does."""
+    places = _integer(digits)
+    if not -15 <= places <= 15:
+        raise ExpressionError("digits go from -15 to 15")
+    if _is_exact_integer(value):
+        return value if places >= 0 else _round_integer(value, 10**-places)
+    amount = number(value, "round")
+    if not math.isfinite(amount) or (
+        abs(amount) >= 1e15 and (emulate_release_0_1.get() or amount.is_integer())
+    ):
+        return amount
+    # repr() is the shortest decimal that means this float: 1.005 rounds as it reads, not as it is stored
+    exact = Decimal(repr(amount)).quantize(Decimal(1).scaleb(-places), ROUND_HALF_UP, _ROUNDING)
+    return float(exact)
+
+
+_ROUNDING = Context(prec=40)
+
+
+def _round_integer(value: int, unit: int) -> Value:
+    count, rest = divmod(abs(value), unit)
+    size = (count + (2 * rest >= unit)) * unit
+    return normalize_integer(size if value > 0 else -size)
+
+
+def _floor_like(function: Callable[[float], int]) -> Callable[[Value], Value]:
+    def run(value: Value) -> Value:
+        if _is_exact_integer(value):
+            return value
+        amount = number(value, "this")
+        return float(function(amount)) if math.isfinite(amount) else amount
+
+    return run
+
+
+def _sqrt(value: Value) -> float:
+    amount = number(value, "sqrt")
+    if amount < 0:
+        raise ExpressionError("no root of a negative number")
+    return math.sqrt(amount)
+
+
+def _extreme(choose: Callable[[Sequence[Any]], Any], name: str) -> Callable[..., Value]:
+    def run(*arguments: Value) -> Value:
+        items = _array(arguments[0]) if len(arguments) == 1 else list(arguments)
+        if not items:
+            raise ExpressionError(f"an empty array has no {name}")
+        for item in items[1:]:
+            operators.less(items[0], item)  # raises when they cannot be ordered
+        return choose(items)
+
+    return run
+
+
+def _average(*arguments: Value) -> Value:
+    values = _numbers(arguments)
+    if not values:
+        raise ExpressionError("an empty array has no average")
+    return operators.divide(operators.sum_numbers(values), float(len(values)))
+
+
+def _with_element_in_errors(run: Callable[..., Value]) -> Callable[..., Value]:
+    """A function of numbered elements as one of an array, whose errors name the element that was taken last."""
+
+    def run_on_array(items: Value, *arguments: Value) -> Value:
+        array = _array(items)
+        numbered = enumerate(array)
+        try:
+            return run(numbered, *arguments)
+        except ExpressionError as error:
+            at = next(numbered, (len(array), None))[0] - 1
+            cause = error  # the name `error` ends with this block, and the text may be asked for later
+
+            def text() -> str:
+                return f"{cause.reason}, at {describe_element(at, array[at])}"
+
+            raise type(error)(text, error.position, error.text) from None
+
+    return run_on_array
+
+
+_Numbered = Iterator[tuple[int, Value]]
+
+
+@_with_element_in_errors
+def _map(numbered: _Numbered, function: Callable[..., Value]) -> list[Value]:
+    return [function(item, float(at)) for at, item in numbered]
+
+
+def _test(function: Callable[..., Value], item: Value, at: int) -> bool:
+    return operators.boolean(function(item, float(at)), "the function")
+
+
+@_with_element_in_errors
+def _filter(numbered: _Numbered, function: Callable[..., Value]) -> list[Value]:
+    return [item for at, item in numbered if _test(function, item, at)]
+
+
+@_with_element_in_errors
+def _find(numbered: _Numbered, function: Callable[..., Value]) -> Value:
+    return next((item for at, item in numbered if _test(function, item, at)), None)
+
+
+@_with_element_in_errors
+def _any(numbered: _Numbered, function: Callable[..., Value]) -> bool:
+    return any(_test(function, item, at) for at, item in numbered)
+
+
+@_with_element_in_errors
+def _all(numbered: _Numbered, function: Callable[..., Value]) -> bool:
+    return all(_test(function, item, at) for at, item in numbered)
+
+
+@_with_element_in_errors
+def _reduce(numbered: _Numbered, function: Callable[..., Value], start: Value) -> Value:
+    result = start
+    for at, item in numbered:
+        result = function(result, item, float(at))
+    return result
+
+
+def _compare(left: Value, right: Value) -> int:
+    if left is None or right is None:
+        return (left is not None) - (right is not None)
+    if "" in (left, right) and {type(left), type(right)} & {float, int} and not emulate_release_0_1.get():
+        return -1 if left == "" else 1  # an empty cell in a column of numbers
+    if operators.less(left, right):
+        return -1
+    return 1 if operators.less(right, left) else 0
+
+
+def _sort(items: Value, key: Any = None, order: Value = "asc") -> list[Value]:
+    """Stable; nulls first; `order` is "asc" or "desc" (also stable)."""
+    return sorted_by([(item if key is None else key(item), item) for item in _array(items)], order)
+
+
+def sorted_by(keyed: list[tuple[Value, Value]], order: Value) -> list[Value]:
+    """The second of each pair, sorted by the first: stable, nulls first, then empty texts.
+
+    Raises ExpressionError for mixed kinds."""
+    if order not in ("asc", "desc"):
+        raise ExpressionError('the order is "asc" or "desc"')
+    sign = 1 if order == "asc" else -1
+
+    def compare(left: tuple[Value, Value], right: tuple[Value, Value]) -> int:
+        return sign * _compare(left[0], right[0])
+
+    return [item for _, item in sorted(keyed, key=cmp_to_key(compare))]
+
+
+def identity_key(value: Value) -> str:
+    """A text that two values share if they are equal."""
+    if emulate_release_0_1.get():
+        return f"{kind_name(value)}{value if isinstance(value, (str, float, bool)) else _to_json(value)}"
+    if type(value) is float:
+        value += 0.0  # -0 is 0
+    return f"{kind_name(value)}{value if isinstance(value, (str, float, bool)) else _to_json(_canonicalize(value))}"
+
+
+def _canonicalize(value: Value) -> Value:
+    """The value without what makes no difference to `==`: the order of keys, and the names of bytes."""
+    if type(value) is dict:
+        return {key: _canonicalize(value[key]) for key in sorted(value)}
+    if type(value) is Bytes:
+        return Bytes(value.data)  # equal whatever they are called
+    return [_canonicalize(item) for item in value] if isinstance(value, list) else value
+
+
+def _unique(items: Value, key: Any = None) -> list[Value]:
+    seen: dict[str, Value] = {}
+    for item in _array(items):
+        seen.setdefault(identity_key(item if key is None else key(item)), item)
+    return list(seen.values())
+
+
+def _flatten(items: Value, depth: Value = 1.0) -> list[Value]:
+    levels = _integer(depth)
+    result = list(_array(items))
+    for _ in range(min(max(levels, 0), 100)):
+        if not any(isinstance(item, list) for item in result):
+            break
+        result = [inner for item in result for inner in (item if isinstance(item, list) else [item])]
+        if len(result) > LIST_LENGTH_MAX:
+            raise ExpressionError(f"the array grows past {LIST_LENGTH_MAX} elements")
+    return result
+
+
+def _slice(value: Value, start: Value, end: Value = None) -> Value:
+    items = value if isinstance(value, (list, str)) else _array(value)
+    return items[_integer(start) : None if end is None else _integer(end)]
+
+
+def _range(first: Value, second: Value = None, step: Value = 1.0) -> list[Value]:
+    """range(n): 0 to n-1; range(a, b, step): a up to, without, b."""
+    if _is_exact_integer(first) or _is_exact_integer(second):
+        begin, end = (0.0, first) if second is None else (first, second)
+        return [operators.add(begin, at) for at in _range(operators.subtract(end, begin), None, step)]
+    start, stop = (
+        (0.0, number(first, "range")) if second is None else (number(first, "range"), number(second, "range"))
+    )
+    stride = number(step, "range")
+    if stride == 0 or not all(map(math.isfinite, (start, stop, stride))):
+        raise ExpressionError("the step of a range is not 0, and its numbers are finite")
+    count = max(0, math.ceil((stop - start) / stride))
+    if count > LIST_LENGTH_MAX:
+        raise ExpressionError(f"a range has at most {LIST_LENGTH_MAX} elements, this has {count}")
+    return [start + at * stride for at in range(count)]
+
+
+def _zip(*arrays: Value) -> list[Value]:
+    return [list(row) for row in zip(*map(_array, arrays), strict=False)]
+
+
+def _group_by(items: Value, key: Callable[..., Value]) -> dict[str, Value]:
+    groups: dict[str, Value] = {}
+    for item in _array(items):
+        groups.setdefault(text_of(key(item)), []).append(item)
+    return groups
+
+
+def _key_by(items: Value, key: Callable[..., Value]) -> dict[str, Value]:
+    return {text_of(key(item)): item for item in _array(items)}
+
+
+def _from_entries(entries: Value) -> dict[str, Value]:
+    rows = [_object(entry) for entry in _array(entries)]
+    if not all("key" in row and "value" in row for row in rows):
+        raise ExpressionError("each element needs a key and a value")
+    return {_text(row["key"]): row["value"] for row in rows}
+
+
+def _pick(value: Value, keys: Value, *, keep: bool) -> dict[str, Value]:
+    chosen = {_text(key) for key in _array(keys)}
+    return {key: item for key, item in _object(value).items() if (key in chosen) is keep}
+
+
+def _merge(*objects: Value) -> dict[str, Value]:
+    result: dict[str, Value] = {}
+    for item in objects:
+        result.update(_object(item))
+    return result
+
+
+_ARRAY_INDEX = re.compile(r"-?[0-9]{1,9}")
+
+
+def _get(value: Value, path: Value, otherwise: Value = None) -> Value:
+    """A dotted path, with numbers for elements; `otherwise` when a part is missing or null."""
+    for part in _text(path).split("."):
+        value = value if isinstance(value, (dict, list)) else operators.to_plain_value(value)
+        if type(value) is dict and part in value:
+            value = value[part]
+        elif (
+            isinstance(value, list) and _ARRAY_INDEX.fullmatch(part) and -len(value) <= int(part) < len(value)
+        ):
+            value = value[int(part)]
+        else:
+            return otherwise
+    return otherwise if value is None else value
+
+
+def _replace(text: Value, old: Value, new: Value) -> str:
+    source, search, put = _text(text), _text(old), _text(new)
+    if len(source) + source.count(search) * len(put) > 2 * TEXT_LENGTH_MAX:
+        raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
+    return _bounded(source.replace(search, put))
+
+
+def _split(text: Value, separator: Value) -> list[Value]:
+    return list(_text(text).split(separator)) if _text(separator) else list(_text(text))
+
+
+def _join(items: Value, separator: Value = "") -> str:
+    between, texts = _text(separator), [text_of(item) for item in _array(items)]
+    if sum(map(len, texts)) + len(between) * len(texts) > TEXT_LENGTH_MAX + len(between):
+        raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
+    return between.join(texts)
+
+
+def _repeat(text: Value, times: Value) -> str:
+    source, count = _text(text), _integer(times)
+    if len(source) * max(count, 0) > TEXT_LENGTH_MAX:
+        raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
+    return source * count
+
+
+def _pad(text: Value, width: Value, fill: Value = " ", *, left: bool) -> str:
+    source, size, filler = text_of(text), _integer(width), _text(fill)
+    if len(filler) != 1 or size > TEXT_LENGTH_MAX:
+        raise ExpressionError("pads with one character, to a bounded width")
+    return source.rjust(size, filler) if left else source.ljust(size, filler)
+
+
+def _length(value: Value) -> float:
+    if isinstance(value, (list, str, dict)):
+        return float(len(value))
+    if type(value) is Bytes:
+        return float(len(value.data))
+    return float(len(_array(value)))
+
+
+def _index_of(value: Value, item: Value) -> float:
+    if type(value) is str:
+        return float(value.find(_text(item)))
+    return next((float(at) for at, other in enumerate(_array(value)) if operators.equal(other, item)), -1.0)
+
+
+def _reverse(value: Value) -> Value:
+    return value[::-1] if type(value) is str else _array(value)[::-1]
+
+
+def _chunk(items: Value, size: Value) -> list[Value]:
+    count = _integer(size)
+    if count < 1:
+        raise ExpressionError("a chunk has at least one element")
+    array = _array(items)
+    return [array[at : at + count] for at in range(0, len(array), count)]
+
+
+def _ends(value: Value, at: int) -> Value:
+    items = value if type(value) is str else _array(value)
+    return items[at] if items else None
+
+
+def _date_function(run: Callable[..., Value], about: str) -> FunctionSpec:
+    """Of a date, and perhaps a zone."""
+    return FunctionSpec(1, 2, run, about, newer_from=2, zone=1)
+
+
+FUNCTIONS: dict[str, FunctionSpec] = {
+    # texts
+    "upper": FunctionSpec(1, 1, lambda s: _text(s).upper(), "text in capitals"),
+    "lower": FunctionSpec(1, 1, lambda s: _text(s).lower(), "text in small letters"),
+    "trim": FunctionSpec(1, 1, lambda s: _text(s).strip(), "text without white space at its ends"),
+    "split": FunctionSpec(2, 2, _split, "parts of a text between separators"),
+    "join": FunctionSpec(1, 2, _join, "elements as one text, with a separator"),
+    "replace": FunctionSpec(3, 3, _replace, "every occurrence of a text replaced"),
+    "startsWith": FunctionSpec(2, 2, lambda s, p: _text(s).startswith(_text(p)), "whether a text starts so"),
+    "endsWith": FunctionSpec(2, 2, lambda s, p: _text(s).endswith(_text(p)), "whether a text ends so"),
+    "contains": FunctionSpec(2, 2, lambda h, n: operators.contains(n, h), "the same as `b in a`"),
+    "includes": FunctionSpec(2, 2, lambda h, n: operators.contains(n, h), "the same as contains"),
+    "indexOf": FunctionSpec(2, 2, _index_of, "place of a part or element, -1 when absent"),
+    "substring": FunctionSpec(
+        2, 3, lambda s, a, b=None: _slice(_text(s), a, b), "part of a text from a to, without, b"
+    ),
+    "repeat": FunctionSpec(2, 2, _repeat, "a text n times"),
+    "padStart": FunctionSpec(
+        2, 3, lambda s, w, f=" ": _pad(s, w, f, left=True), "text filled up at its start"
+    ),
+    "padEnd": FunctionSpec(2, 3, lambda s, w, f=" ": _pad(s, w, f, left=False), "text filled up at its end"),
+    "toUpperCase": FunctionSpec(1, 1, lambda s: _text(s).upper(), "the same as upper"),
+    "toLowerCase": FunctionSpec(1, 1, lambda s: _text(s).lower(), "the same as lower"),
+    # numbers
+    "abs": FunctionSpec(
+        1, 1, lambda x: abs(x if _is_exact_integer(x) else number(x, "abs")), "without its sign"
+    ),
+    "floor": FunctionSpec(1, 1, _floor_like(math.floor), "next whole number below"),
+    "ceil": FunctionSpec(1, 1, _floor_like(math.ceil), "next whole number above"),
+    "round": FunctionSpec(1, 2, _round, "rounded to digits (default 0), half away from zero"),
+    "sqrt": FunctionSpec(1, 1, _sqrt, "square root"),
+    "pow": FunctionSpec(2, 2, operators.power, "the same as `a ** b`"),
+    "min": FunctionSpec(1, None, _extreme(min, "smallest"), "smallest of an array or of the arguments"),
+    "max": FunctionSpec(1, None, _extreme(max, "largest"), "largest of an array or of the arguments"),
+    "sum": FunctionSpec(
+        1, None, lambda *a: operators.sum_numbers(_numbers(a)), "sum of an array or of the arguments"
+    ),
+    "avg": FunctionSpec(1, None, _average, "average of an array or of the arguments"),
+    # arrays
+    "map": FunctionSpec(2, 2, _map, "each element through a function (element, index)", (1,), lambda_arity=2),
+    "filter": FunctionSpec(2, 2, _filter, "elements for which a function is true", (1,), lambda_arity=2),
+    "find": FunctionSpec(
+        2, 2, _find, "first element for which a function is true, or null", (1,), lambda_arity=2
+    ),
+    "any": FunctionSpec(2, 2, _any, "true for some element", (1,), lambda_arity=2),
+    "all": FunctionSpec(2, 2, _all, "true for each element", (1,), lambda_arity=2),
+    "reduce": FunctionSpec(
+        3, 3, _reduce, "one value out of all: function (result, element, index), start", (1,), lambda_arity=3
+    ),
+    "sort": FunctionSpec(1, 3, _sort, 'sorted, by a key function, "asc" or "desc"', (1,)),
+    "unique": FunctionSpec(1, 2, _unique, "first of each, by a key function", (1,)),
+    "groupBy": FunctionSpec(2, 2, _group_by, "object of arrays, by a key function", (1,)),
+    "keyBy": FunctionSpec(2, 2, _key_by, "object of elements, by a key function", (1,)),
+    "reverse": FunctionSpec(1, 1, _reverse, "back to front"),
+    "flatten": FunctionSpec(1, 2, _flatten, "nested arrays opened, by levels (default 1)"),
+    "slice": FunctionSpec(2, 3, _slice, "elements from a to, without, b; negative from the end"),
+    "chunk": FunctionSpec(2, 2, _chunk, "arrays of n elements"),
+    "range": FunctionSpec(1, 3, _range, "numbers from a to, without, b"),
+    "zip": FunctionSpec(1, None, _zip, "first elements together, second elements together, …"),
+    "first": FunctionSpec(1, 1, lambda a: _ends(a, 0), "first element, or null"),
+    "last": FunctionSpec(1, 1, lambda a: _ends(a, -1), "last element, or null"),
+    "length": FunctionSpec(1, 1, _length, "characters, elements, keys or bytes"),
+    "size": FunctionSpec(
+        1, 1, lambda v: float(len(bytes_functions.raw_bytes_of(v))), "bytes; of a text in UTF-8", newer_from=0
+    ),
+    # objects
+    "keys": FunctionSpec(1, 1, lambda o: sorted(_object(o)), "keys, sorted"),
+    "values": FunctionSpec(
+        1, 1, lambda o: [_object(o)[k] for k in sorted(_object(o))], "values, in the order of the keys"
+    ),
+    "entries": FunctionSpec(
+        1,
+        1,
+        lambda o: [{"key": k, "value": _object(o)[k]} for k in sorted(_object(o))],
+        "{key, value} of each",
+    ),
+    "fromEntries": FunctionSpec(1, 1, _from_entries, "object of {key, value}"),
+    "merge": FunctionSpec(1, None, _merge, "one object out of several, later ones win"),
+    "pick": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=True), "only these keys"),
+    "omit": FunctionSpec(2, 2, lambda o, k: _pick(o, k, keep=False), "without these keys"),
+    "has": FunctionSpec(2, 2, lambda o, k: _text(k) in _object(o), "whether a key is there"),
+    "get": FunctionSpec(2, 3, _get, "value at a dotted path, or a default"),
+    # kinds
+    "text": FunctionSpec(
+        1,
+        2,
+        _text_in,
+        "as text; arrays and objects as JSON, bytes by their encoding (default UTF-8)",
+        newer_from=2,
+    ),
+    "string": FunctionSpec(1, 2, _text_in, "the same as text", newer_from=2),
+    "number": FunctionSpec(1, 1, _to_number, "text or boolean as a number"),
+    "type": FunctionSpec(1, 1, kind_name, "number, text, boolean, null, array, object, date or bytes"),
+    "isNull": FunctionSpec(1, 1, lambda v: v is None, "whether it is null"),
+    "coalesce": FunctionSpec(
+        1, None, lambda *a: next((x for x in a if x is not None), None), "first that is not null or missing"
+    ),
+    "default": FunctionSpec(
+        2, 2, lambda v, d: d if v is None else v, "the second when the first is null or missing"
+    ),
+    "toJson": FunctionSpec(1, 1, _to_json, "as JSON text"),
+    "parseJson": FunctionSpec(1, 1, _parse_json, "value of a JSON text"),
+    "base64": FunctionSpec(1, 1, bytes_functions.to_base64, "base64 of bytes or a text"),
+    "fromBase64": FunctionSpec(
+        1, 1, bytes_functions.from_base64, "text of base64, or bytes where that is none"
+    ),
+    "bytes": FunctionSpec(
+        1,
+        4,
+        bytes_functions.to_bytes,
+        "bytes of a text: encoding (also base64, hex), type, file name",
+        newer_from=0,
+    ),
+    "sha256": FunctionSpec(1, 1, bytes_functions.sha256, "hash of bytes or a text, in hex"),
+    "encodeUrl": FunctionSpec(
+        1, 1, lambda v: quote(text_of(v), safe=""), "text as one value of a URL: `/` is `%2F`", newer_from=0
+    ),
+    "decodeUrl": FunctionSpec(
+        1, 1, lambda s: unquote(_text(s)), "text of such a value; `+` stays `+`", newer_from=0
+    ),
+    # dates
+    "parseDate": _date_function(dates.to_date, "date of RFC 3339, RFC 1123 text or Unix seconds"),
+    "formatDate": FunctionSpec(
+        1, 3, dates.format_date, 'RFC 3339 text, or after a pattern such as "%d.%m.%Y"', (), 3, 2
+    ),
+    "toEpoch": FunctionSpec(1, 1, dates.epoch, "Unix seconds"),
+    "toEpochMillis": FunctionSpec(1, 1, lambda d: dates.epoch(d) * 1000.0, "Unix milliseconds"),
+    "fromEpoch": FunctionSpec(
+        1, 1, lambda s: dates.from_epoch(number(s, "fromEpoch")), "date of Unix seconds"
+    ),
+    "fromEpochMillis": FunctionSpec(
+        1, 1, lambda s: dates.from_epoch(number(s, "fromEpochMillis") / 1000.0), "date of milliseconds"
+    ),
+    "dateAdd": FunctionSpec(2, 4, dates.add, "date moved by an amount of a unit (default second)", (), 4, 3),
+    "dateDiff": FunctionSpec(2, 4, dates.difference, "a - b in a unit (default second)", (), 4, 3),
+    "startOf": FunctionSpec(2, 3, dates.start_of, "first moment of the unit that a date is in", (), 0, 2),
+    "year": _date_function(lambda *d: float(dates.to_local_time(*d).year), "year of a date"),
+    "month": _date_function(lambda *d: float(dates.to_local_time(*d).month), "month, 1 to 12"),
+    "day": _date_function(lambda *d: float(dates.to_local_time(*d).day), "day of the month"),
+    "hour": _date_function(lambda *d: float(dates.to_local_time(*d).hour), "hour, 0 to 23"),
+    "minute": _date_function(lambda *d: float(dates.to_local_time(*d).minute), "minute"),
+    "second": _date_function(lambda *d: float(dates.to_local_time(*d).second), "second"),
+    "weekday": _date_function(
+        lambda *d: float(dates.to_local_time(*d).isoweekday()), "1 (Monday) to 7 (Sunday)"
+    ),
+}
+
+DATE_FUNCTIONS = frozenset(
+    {
+        "parseDate", "formatDate", "toEpoch", "toEpochMillis", "dateAdd", "dateDiff", "startOf", "year", "month", "day",
+        "hour", "minute", "second", "weekday",
+    }
+)  # fmt: skip
+"""Functions whose first arguments may be texts that are dates."""
+_UNITS_AT = {"dateAdd": 2, "dateDiff": 2, "startOf": 1}

@@ -1,0 +1,392 @@
+"""What the operators of level 2 do to values. Numbers are numbers, texts are texts, and nothing is converted silently
+but a number or boolean that is added to a text.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import operator
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+
+from node.language.v2.expressions.scope import (
+    LIST_LENGTH_MAX,
+    TEXT_LENGTH_MAX,
+    ExpressionError,
+    emulate_release_0_1,
+    emulate_release_0_2,
+)
+from node.language.values import (
+    INTEGER_DIGITS_MAX,
+    INTEGER_EXACT_MAX,
+    Bytes,
+    Int64,
+    JsonNumber,
+    MapSlice,
+    SliceMap,
+    StringPtr,
+    StringSlice,
+    Value,
+    is_inexact,
+    json_float,
+    normalize_integer,
+    parse_big_integer,
+    to_int_if_exact,
+    to_json,
+)
+
+KIND_NAMES = {
+    float: "number",
+    int: "number",
+    Int64: "number",
+    str: "text",
+    bool: "boolean",
+    type(None): "null",
+    dict: "object",
+    datetime: "date",
+    Bytes: "bytes",
+}
+
+FIELDS_OF_BYTES: Mapping[str, Callable[[Bytes], Value]] = {
+    "type": lambda value: value.type,
+    "name": lambda value: value.name,
+    "size": lambda value: float(len(value.data)),
+    "length": lambda value: float(len(value.data)),
+}
+"""What an expression reads behind a point."""
+
+
+def kind_name(value: Value) -> str:
+    """The name of a value's kind as level 2 shows it: number, text, boolean, null, array, object, date, bytes."""
+    return KIND_NAMES.get(type(value)) or ("array" if isinstance(value, list) else type(value).__name__)
+
+
+def to_plain_value(value: Value) -> Value:
+    """The value without the original's special carriers: what a level-1 step made becomes plain data, copied only
+    where something has to change.
+    """
+    kind = type(value)
+    if kind is float or kind is str or kind is bool or value is None:
+        return value
+    if kind is int or kind is Int64:
+        return int(value) if is_inexact(value) else float(value)
+    if kind is dict:
+        return {key: to_plain_value(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [to_plain_value(item) for item in value]
+    if kind is JsonNumber:
+        found = parse_big_integer(value.text)
+        return float(value.text) if found is None else found
+    if kind is MapSlice or kind is StringSlice:
+        return [to_plain_value(item) for item in value.items]
+    if kind is SliceMap:
+        return {key: [to_plain_value(item) for item in items] for key, items in value.items.items()}
+    if kind is StringPtr:
+        return value.value
+    return value
+
+
+def negative(value: Value) -> Value:
+    """`-x`."""
+    if (
+        type(value) is int and value and not emulate_release_0_1.get()
+    ):  # 0 has its sign of float64: policy keys show it
+        return normalize_integer(-value)
+    return -number(value, "-")
+
+
+def equal(left: Value, right: Value) -> bool:
+    """Deep equality; a boolean is never a number, "5" is never 5, and bytes are equal whatever they are called."""
+    left_kind, right_kind = type(left), type(right)
+    if left_kind is right_kind:
+        if left_kind is dict:
+            return left.keys() == right.keys() and all(equal(left[key], right[key]) for key in left)
+        if left_kind is list:
+            return len(left) == len(right) and all(map(equal, left, right))
+        if left_kind is Bytes:
+            return bool(left.data == right.data)
+        return bool(left == right)
+    if left_kind is bool or right_kind is bool:
+        return False
+    if left_kind in _NUMBERS and right_kind in _NUMBERS:
+        left, right = _coerce_numbers(left, right)
+    if isinstance(left, list) and isinstance(right, list):
+        return len(left) == len(right) and all(map(equal, left, right))
+    return bool(left == right)
+
+
+def _coerce_numbers(left: Value, right: Value) -> tuple[Value, Value]:
+    """Two numbers of different kinds as two float64, if one is: it has lost its last digits already."""
+    return (
+        (_as_float(left), _as_float(right))
+        if float in (type(left), type(right)) and not emulate_release_0_1.get()
+        else (left, right)
+    )
+
+
+def _apply_arithmetic(operation: Callable[[Any, Any], Any], left: Value, right: Value, sign: str) -> Value:
+    """Exact for two whole numbers, whatever their length. A float64 beyond 2**53 has lost digits, and is none."""
+    if not emulate_release_0_1.get():
+        first, second = _exact_integer(left), _exact_integer(right)
+        if first is not None and second is not None:
+            return _bounded(operation(first, second))
+    return operation(number(left, sign), number(right, sign))
+
+
+def _exact_integer(value: Value) -> int | None:
+    if type(value) is float:
+        return int(value) if -INTEGER_EXACT_MAX <= value <= INTEGER_EXACT_MAX and value.is_integer() else None
+    return int(value)
+
+
+def _bounded(result: int) -> Value:
+    try:
+        return normalize_integer(result)
+    except OverflowError:
+        raise ExpressionError(f"the number grows past {INTEGER_DIGITS_MAX} digits") from None
+
+
+def sum_numbers(values: Sequence[Value], add: Callable[[Iterable[float]], float] = math.fsum) -> Value:
+    """The sum of numbers, exact if all are whole; else by `add`."""
+    if int not in set(map(type, values)):
+        result = float(add(values))
+        if -_EXACT < result < _EXACT or emulate_release_0_1.get():
+            return result
+    exact = (
+        []
+        if emulate_release_0_1.get()
+        else [exactly for value in values if (exactly := _exact_integer(value)) is not None]
+    )
+    if len(exact) < len(values):
+        return float(add([number(value, "each element") for value in values]))
+    return _bounded(sum(exact))
+
+
+def number(value: Value, what: str) -> float:
+    """The value as a float. Raises ExpressionError naming `what` for anything that is not a number."""
+    kind = type(value)
+    if kind is float:
+        return value  # type: ignore[no-any-return]
+    if kind is int or kind is Int64:
+        try:
+            return float(value)
+        except OverflowError:
+            raise ExpressionError(
+                f"{what} cannot calculate with {len(str(abs(value)))} digits here"
+            ) from None
+    raise ExpressionError(f"{what} needs a number, got {kind_name(value)}")
+
+
+def _check_numbers(left: Value, right: Value, sign: str) -> None:
+    for value in (left, right):
+        if type(value) not in _NUMBERS:
+            raise ExpressionError(f"{sign} needs a number, got {kind_name(value)}")
+
+
+def _as_float(value: float) -> float:
+    try:
+        return float(value)
+    except OverflowError:
+        return math.inf if value > 0 else -math.inf
+
+
+def boolean(value: Value, what: str) -> bool:
+    if value is True or value is False:
+        return value
+    raise ExpressionError(f"{what} needs true or false, got {kind_name(value)}")
+
+
+def number_text(value: float) -> str:
+    """A number as people write it, so 3.0 is `3`; NaN and the infinities by name."""
+    if 1e-15 <= abs(value) < 1e-6 and not emulate_release_0_1.get():
+        return f"{Decimal(repr(value)):f}"
+    if math.isfinite(value):
+        return json_float(value)
+    return "NaN" if value != value else ("Infinity" if value > 0 else "-Infinity")
+
+
+def scalar_text(value: Value) -> str | None:
+    """Text of a text, number, boolean or date, and of bytes that are UTF-8; None for other kinds."""
+    kind = type(value)
+    if kind is str:
+        return value  # type: ignore[no-any-return]
+    if kind is bool:
+        return "true" if value else "false"
+    if kind is float:
+        return number_text(value)
+    if kind is int or kind is Int64:
+        return (
+            str(int(value))
+            if is_inexact(value) and not emulate_release_0_1.get()
+            else number_text(_as_float(value))
+        )
+    if kind is datetime:
+        return value.isoformat()  # type: ignore[no-any-return]
+    if kind is Bytes:
+        try:
+            return value.data.decode("utf-8-sig")  # type: ignore[no-any-return]
+        except UnicodeDecodeError:
+            return None
+    return None
+
+
+def json_text(value: Value) -> str:
+    """A value as JSON text, whole numbers in digits alone. Raises ValueError for what JSON cannot write."""
+    plain_json = _whole_as_int(to_json(value))
+    return json.dumps(plain_json, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+
+
+def _whole_as_int(value: Any) -> Any:
+    if type(value) is float:
+        if emulate_release_0_2.get():
+            return int(value) if value.is_integer() and abs(value) < 1e15 else value
+        return to_int_if_exact(value)
+    if isinstance(value, list):
+        return [_whole_as_int(item) for item in value]
+    if isinstance(value, dict):
+        return {key: _whole_as_int(item) for key, item in value.items()}
+    return value
+
+
+def add(left: Value, right: Value) -> Value:
+    left_kind, right_kind = type(left), type(right)
+    if left_kind is float and right_kind is float:
+        result = left + right
+        return result if -_EXACT < result < _EXACT else _apply_arithmetic(operator.add, left, right, "+")
+    if left_kind is str or right_kind is str:
+        left_text, right_text = scalar_text(left), scalar_text(right)
+        if left_text is not None and right_text is not None:
+            if len(left_text) + len(right_text) > TEXT_LENGTH_MAX:
+                raise ExpressionError(f"the text grows past {TEXT_LENGTH_MAX} characters")
+            return left_text + right_text
+    if isinstance(left, list) and isinstance(right, list):
+        if len(left) + len(right) > LIST_LENGTH_MAX:
+            raise ExpressionError(f"the array grows past {LIST_LENGTH_MAX} elements")
+        return [*left, *right]
+    if left_kind in _NUMBERS and right_kind in _NUMBERS:
+        return _apply_arithmetic(operator.add, left, right, "+")
+    raise ExpressionError(f"+ adds two numbers, two arrays, or something to a text; got {_pair(left, right)}")
+
+
+_NUMBERS = frozenset({float, int, Int64})
+_EXACT = float(INTEGER_EXACT_MAX)
+"""A result of floats below it has all its digits; one that is equal may have been rounded."""
+
+
+def _pair(left: Value, right: Value) -> str:
+    return f"{kind_name(left)} and {kind_name(right)}"
+
+
+def subtract(left: Value, right: Value) -> Value:
+    if type(left) is float and type(right) is float:
+        result = left - right
+        return result if -_EXACT < result < _EXACT else _apply_arithmetic(operator.sub, left, right, "-")
+    if type(left) is datetime and type(right) is datetime:
+        return (left - right).total_seconds()
+    _check_numbers(left, right, "-")
+    return _apply_arithmetic(operator.sub, left, right, "-")
+
+
+def multiply(left: Value, right: Value) -> Value:
+    if type(left) is float and type(right) is float:
+        result = left * right
+        return result if -_EXACT < result < _EXACT else _apply_arithmetic(operator.mul, left, right, "*")
+    _check_numbers(left, right, "*")
+    return _apply_arithmetic(operator.mul, left, right, "*")
+
+
+def divide(left: Value, right: Value) -> Value:
+    _check_numbers(left, right, "/")
+    if right == 0:
+        raise ExpressionError("division by zero")
+    if emulate_release_0_1.get():
+        return float(left) / float(right)
+    try:
+        return left / right
+    except OverflowError:
+        raise ExpressionError("the result of / has too many digits for a number with a fraction") from None
+
+
+def remainder(left: Value, right: Value) -> Value:
+    """Remainder with the sign of the left side, as in C and JavaScript."""
+    _check_numbers(left, right, "%")
+    if right == 0:
+        raise ExpressionError("division by zero")
+    return _apply_arithmetic(_truncated_remainder, left, right, "%")
+
+
+def _truncated_remainder(left: float, right: float) -> float:
+    if type(left) is int:
+        rest = abs(left) % abs(right)
+        return -rest if left < 0 else rest
+    if not math.isfinite(left):
+        raise ExpressionError("% needs finite numbers")
+    return math.fmod(left, right)
+
+
+def power(left: Value, right: Value) -> Value:
+    base, exponent = number(left, "**"), number(right, "**")
+    exact = _integer_power(left, right)
+    if exact is not None:
+        return exact
+    try:
+        result = base**exponent
+    except (OverflowError, ZeroDivisionError) as error:
+        raise ExpressionError(f"** has no result: {error}") from error
+    if isinstance(result, complex):
+        raise ExpressionError("** of a negative number needs a whole exponent")
+    return result
+
+
+def _integer_power(left: Value, right: Value) -> Value:
+    """Of two whole numbers; None for others, and where the result has too many digits."""
+    base, exponent = (
+        (None, None) if emulate_release_0_1.get() else (_exact_integer(left), _exact_integer(right))
+    )
+    if (
+        base is None
+        or exponent is None
+        or exponent < 0
+        or exponent * base.bit_length() > 4 * INTEGER_DIGITS_MAX
+    ):
+        return None
+    try:
+        return normalize_integer(base**exponent)
+    except OverflowError:
+        return None
+
+
+def less(left: Value, right: Value) -> bool:
+    left, right = _comparable_pair(left, right)
+    return bool(left < right)
+
+
+def less_or_equal(left: Value, right: Value) -> bool:
+    left, right = _comparable_pair(left, right)
+    return bool(left <= right)
+
+
+def _comparable_pair(left: Value, right: Value) -> tuple[Value, Value]:
+    """Both, ready to be compared. Raises ExpressionError for kinds that have no order."""
+    left_kind, right_kind = type(left), type(right)
+    if left_kind is right_kind and (left_kind is float or left_kind is str or left_kind is datetime):
+        return left, right
+    if left_kind in _NUMBERS and right_kind in _NUMBERS:
+        return (left, right) if left_kind is right_kind else _coerce_numbers(left, right)
+    raise ExpressionError(f"< and > compare two numbers, two texts or two dates; got {_pair(left, right)}")
+
+
+def contains(needle: Value, haystack: Value) -> bool:
+    """`needle in haystack`: an element of an array, a key of an object, a part of a text."""
+    if isinstance(haystack, list):
+        return any(equal(needle, item) for item in haystack)
+    if type(haystack) is str and type(needle) is str:
+        return needle in haystack
+    if type(haystack) is dict and type(needle) is str:
+        return needle in haystack
+    raise ExpressionError(
+        f"in looks into an array, an object (for a key) or a text (for a text); got {_pair(needle, haystack)}"
+    )

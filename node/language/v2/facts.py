@@ -1,0 +1,172 @@
+"""`facts` beside `nodes`: the business figures of an execution that analytics keeps, each an expression.
+
+They change nothing of how a workflow runs, and whoever evaluates them needs no step types. Other keys beside `nodes`
+are the editor's, so a stored workflow may have `"facts": {"author": "Ann"}`: the key counts only where it is meant so
+(`are_meant`). Wrong facts never keep a workflow from loading: it is refused when it is sent (`Written.wrong`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from difflib import get_close_matches
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from node.language.definition import FlowEdge, ValidationIssue
+from node.language.steps.base import Step
+from node.language.v2.expressions.grammar import CompiledExpression, compile_expression, fields_read_in
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.step_types import SHAPES
+from node.language.v2.steps.approval_forms import REMIND
+
+KEY: Final = "facts"
+facts_max: Final = 20
+fact_bytes_max: Final = 200
+"""Of a value, as UTF-8."""
+fact_chars_max: Final = 1000
+"""Of an expression."""
+FACT_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,63}")
+
+_NAMES: Final = frozenset({"inputs", "output"})
+_VALUE_REFERENCE: Final = re.compile(
+    r"(?<![\w./@-])(?:inputs|output|node(?!\.js\b)|secrets|connections)(?:\??\.[A-Za-z_$]|\[)"
+    r"|\A\s*(?:\w+\()*(?:inputs|output)\)*\s*\Z"
+)
+_EXAMPLE: Final = 'such as "inputs.amount"'
+_HINT_NAMES_MAX: Final = 1000
+
+
+class FactDefinition(NamedTuple):
+    """One that can be evaluated, and what it reads beside `expression.nodes`. `inputs` None: all of them."""
+
+    name: str
+    expression: CompiledExpression
+    inputs: frozenset[str] | None
+    reads_output: bool
+
+
+def looks_like_facts(given: Any) -> bool:
+    """Whether this is an object of which at least one text reads a value of an execution."""
+    return isinstance(given, dict) and any(
+        type(text) is str and _looks_like_expression(text) for text in given.values()
+    )
+
+
+def _looks_like_expression(text: str) -> bool:
+    """Prose is not, though it names a file `output.csv`; an expression with a slip behind its first value is."""
+    found = _VALUE_REFERENCE.search(text)
+    if found is None or re.fullmatch(r"[\s{]*(?:\w*\()*", text[: found.start()]):
+        return found is not None
+    try:
+        compile_expression(text[:fact_chars_max])
+    except ExpressionError:
+        return False
+    return True
+
+
+def facts_in(given: Any) -> list[FactDefinition]:
+    """Those that count, of what stands at the key in a workflow of level 2. Their steps may not be there."""
+    entries = islice(given.items(), facts_max) if looks_like_facts(given) else ()
+    return [_fact(name, text) for name, text in entries if not _fact_problem(name, text)]
+
+
+def validate_facts(
+    given: Any, steps: Sequence[Step], edges: Sequence[FlowEdge], inputs: Collection[str]
+) -> Iterator[ValidationIssue]:
+    """Why a workflow with these facts is not taken. `inputs`: those that it declares."""
+    if not looks_like_facts(given):
+        return
+    if len(given) > facts_max:
+        yield ValidationIssue(
+            KEY, f"has {len(given)} facts (limit: {facts_max}); leave out those that nobody asks for"
+        )
+    ids, in_bodies = {step.id: None for step in steps}, _outermost_body_owners(steps, edges)
+    for name, text in islice(given.items(), facts_max):
+        path = f"{KEY}.{name[:100]}"
+        if fault := _fact_problem(name, text):
+            yield ValidationIssue(path, fault)
+            continue
+        fact = _fact(name, text)
+        for step_id in sorted(fact.expression.nodes):
+            if step_id not in ids:
+                yield ValidationIssue(
+                    path, f"node.{step_id}: there is no step with this id{_hint(step_id, ids, 'node')}"
+                )
+            elif step_id in in_bodies:
+                why = f"it stands in the body of {in_bodies[step_id]!r}, and may run often or never"
+                yield ValidationIssue(path, f"node.{step_id}: {why}; read node.{in_bodies[step_id]}")
+        for field in sorted((fact.inputs or frozenset()).difference(inputs)) if inputs else ():
+            hint = _hint(field, inputs, "inputs") or "; declare it under `inputs`"
+            yield ValidationIssue(path, f"inputs.{field} is not declared{hint}")
+
+
+def _fact(name: str, text: str) -> FactDefinition:
+    expression = compile_expression(text)
+    fields = [field for _, field in fields_read_in(text, ("inputs",))]
+    inputs = None if None in fields else frozenset(field.step_id for field in fields if field is not None)
+    return FactDefinition(name, expression, inputs, "output" in expression.names)
+
+
+def _fact_problem(name: str, text: Any) -> str:
+    """Whatever the rest of the workflow is."""
+    if not FACT_NAME.fullmatch(name):
+        return "the name of a fact has up to 64 of A-Z, a-z, 0-9 and _, and no digit first"
+    if type(text) is not str or not 0 < len(text) <= fact_chars_max:
+        return f"must be an expression of 1 to {fact_chars_max} characters, {_EXAMPLE}"
+    if text.lstrip().startswith("{{"):
+        return f"is an expression, {_EXAMPLE}: write it without {{{{ }}}}"
+    try:
+        expression = compile_expression(text)
+    except ExpressionError as error:
+        return f"must be an expression {_EXAMPLE}: {error}"
+    others = (
+        sorted((expression.names - _NAMES) | expression.unfilled) + ["input"] * expression.begins_with_sign
+    )
+    if expression.secrets or "connections" in others:
+        what = f"secrets.{min(expression.secrets)}" if expression.secrets else "connections"
+        return f"{what}: a fact is kept in the clear for all who may read executions; take this one out"
+    if others:
+        return f"sees inputs, node.ID and output only, {_EXAMPLE}; not {others[0]!r}"
+    for call, has_zone in sorted((call.name, call.has_zone()) for call in expression.calls):
+        if call in ("now", "link") or has_zone:
+            what = f"{call}() with a time zone" if has_zone else f"{call}()"
+            return f"{what} is not to be had here: every node must find the same; compute it in a step, and read that"
+    return ""
+
+
+def _outermost_body_owners(steps: Sequence[Step], edges: Sequence[FlowEdge]) -> Mapping[str, str]:
+    """Step -> the outermost loop or approval in whose body it stands."""
+    ports = {
+        step.id: REMIND if step.type == "approval" else SHAPES[step.type].loop
+        for step in steps
+        if step.type in SHAPES
+    }
+    targets: dict[str, list[str]] = {}
+    for edge in edges:
+        targets.setdefault(edge.source, []).append(edge.target)
+
+    def downstream(entries: Iterable[FlowEdge]) -> dict[str, str]:
+        found = {edge.target: edge.source for edge in entries}
+        queue = list(found)
+        for step_id in queue:
+            for target in targets.get(step_id, ()):
+                if target not in found:
+                    found[target] = found[step_id]
+                    queue.append(target)
+        return found
+
+    entries = [edge for edge in edges if edge.handle is not None and edge.handle == ports.get(edge.source)]
+    inside = downstream(entries)
+    return downstream(edge for edge in entries if edge.source not in inside)
+
+
+def _hint(wrong: str, known: Iterable[str], root: str) -> str:
+    suggestions = get_close_matches(wrong[:200], list(islice(known, _HINT_NAMES_MAX)), n=1)
+    if not suggestions:
+        return ""
+    return (
+        f"; did you mean {root}.{suggestions[0]}?"
+        if suggestions[0].isidentifier()
+        else f'; did you mean {root}["{suggestions[0]}"]?'
+    )

@@ -1,0 +1,414 @@
+"""Rows of cells as a table: where its header stands, and what its columns are.
+
+The rows tell it by themselves. What they do not tell is an error with the line, the cause and the option that says it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from itertools import count
+from typing import Final, Protocol
+
+from node.language.v2.formats.cells import InvalidCell, ResultTooLarge
+from node.language.v2.formats.columns import InferredColumn, is_number
+from node.language.v2.formats.headers import first_row_role, header_below_preamble
+from node.language.v2.formats.summaries import total_at_end, units_below_header
+from node.language.v2.formats.table_storage import ColumnarTable, StoredColumn
+from node.language.v2.formats.typed_columns import OTHER_COLUMNS, convert_column
+
+NAMES_ABOVE_MAX: Final = 100
+"""Titles and the header are looked for in so many rows."""
+_SHOWN_CHARS: Final = 60
+_OTHER_LINE: Final = 'if the names of the columns stand in another line, give its number as "header"'
+
+CellRow = list[str]
+_RowIndexes = dict[int, set[int]]
+"""Rows by the place of their block and their own in it."""
+
+
+class InvalidTable(ValueError):
+    """There is no table, or more than one; the message names the line."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableOptions:
+    """What is said of a table; the rest it tells by itself.
+
+    `header`: the line in which the names of the columns stand, 0: in none. `skip`: lines that are no rows, negative
+    ones counted from the last; None: rows that look like units or totals are an error. `types`: of columns by name
+    (declared.py).
+
+    Reading stops with ResultTooLarge once the table exceeds `rows_max` rows or `bytes_max` encoded bytes.
+    Messages for the step's log are added to `warnings`. They never contain cells, which can hold personal data.
+    """
+
+    header: int | None = None
+    skip: Sequence[int] | None = None
+    types: Mapping[str, str] = field(default_factory=dict)
+    rows_max: int | None = None
+    bytes_max: int | None = None
+    warnings: set[str] = field(default_factory=set)
+
+
+class RowBlock(Protocol):
+    """Rows that stand together, blank lines too. `length`: how many there are."""
+
+    length: int
+
+    def rows(self) -> list[CellRow]:
+        """Blank lines are []."""
+
+    def columns(self, width: int) -> Sequence[Sequence[str]] | None:
+        """The cells of each column, where every row has `width` of them and one is not empty; else None."""
+
+
+class ParsedRowBlock:
+    """A block that is read already."""
+
+    def __init__(self, rows: Iterable[CellRow]) -> None:
+        self._rows = list(rows)
+        self.length = len(self._rows) or 1
+
+    def rows(self) -> list[CellRow]:
+        return self._rows
+
+    def columns(self, width: int) -> None:
+        return None
+
+
+class RowSource(Protocol):
+    """Where rows come from. `between` is what separates cells, for people; "" where nothing does."""
+
+    between: str
+
+    def blocks(self) -> Iterator[tuple[int, RowBlock]]:
+        """All rows, with the place of the first one of each block. From the header on, where one is said."""
+
+    def lines(self, at: int, rows: Sequence[CellRow]) -> Iterable[int]:
+        """In which line each row begins of the block that stands at `at`."""
+
+    def column(self) -> InferredColumn:
+        """One that knows the cells of these rows."""
+
+
+def read_rows(source: RowSource, options: TableOptions) -> ColumnarTable:
+    """The rows of the table, by the names of its columns. Raises TableWrong."""
+    return _TableReader(source, options).read()
+
+
+def find_header_index(rows: Sequence[CellRow]) -> int:
+    """The place of the first row that is neither empty nor a title.
+
+    Titles are rows with one text alone: over an empty row and a table, right above the names of three columns, or
+    behind a #. Names of groups, above those of their columns, are a title too.
+    """
+    first = next((index for index, row in enumerate(rows) if any(row)), 0)
+    names = next((index for index, row in enumerate(rows) if any(row[1:])), first)
+    is_apart = names > first and not any(rows[names - 1])
+    is_below_notes = names > first and all(row[0].startswith("#") for row in rows[first:names] if row)
+    is_table = bool(rows) and len(rows[names]) > 2 and not any(map(is_number, rows[names]))
+    index = names if is_apart or is_below_notes or is_table else first
+    return index + (_unnamed_above_names(rows[index:]) > 1)
+
+
+def _unnamed_above_names(rows: Sequence[CellRow]) -> int:
+    """How many columns the first row leaves without a name while the second may have the names of all: texts, with
+    numbers below. The first one names groups then, each over its first column alone."""
+    if (
+        len(rows) < 3
+        or not 1 < len(rows[0]) == len(rows[1])
+        or not all(rows[1])
+        or any(map(is_number, rows[1]))
+    ):
+        return 0
+    groups, _, *below = rows[:NAMES_ABOVE_MAX]
+    if not any(not group and any(groups[:index]) for index, group in enumerate(groups)):
+        return 0
+    columns = ([row[index] for row in below if any(row[index : index + 1])] for index in range(len(groups)))
+    has_numbers = any(column and all(map(is_number, column)) for column in columns)
+    return groups.count("") if has_numbers else 0
+
+
+class _TableReader:
+    """One reading of one source."""
+
+    def __init__(self, source: RowSource, options: TableOptions) -> None:
+        self._source = source
+        self._options = options
+        self._names: list[str] = []
+        self._columns: dict[int, StoredColumn] = {}  # The key is the column's index.
+        self._named = 0  # cells that a row has at least: behind the last name there may be none
+        self._header_line = 0
+        self._unnamed: set[int] = set()  # places of columns without a name and, so far, without a cell
+        self._length = 0
+
+    def read(self) -> ColumnarTable:
+        skipped, last = self._skipped()
+        for at, block in self._source.blocks():
+            is_whole = self._names and at not in skipped and at not in last
+            columns = block.columns(len(self._names)) if is_whole else None
+            if columns is None:
+                rows = block.rows()
+                below = _without(rows, [rows[index] for index in skipped.get(at, ())])
+                below = below if self._names else self._take_header(at, rows, below)
+                below = _without(below, [rows[index] for index in last.get(at, ())])
+                columns = list(zip(*self._normalize_widths(at, rows, below), strict=True)) if below else []
+            if columns:
+                self._add(columns)
+                self._check_size(is_complete=False)
+        if not self._length:
+            return ColumnarTable({})
+        self._check_size(is_complete=True)
+        if self._options.skip is None:
+            self._check_records(self._table())
+        self._convert_declared_columns()
+        return self._table()
+
+    def _table(self) -> ColumnarTable:
+        return ColumnarTable(
+            {self._names[index]: self._columns[index].values for index in sorted(self._columns)}
+        )
+
+    def _check_size(self, *, is_complete: bool) -> None:
+        rows_max, bytes_max = self._options.rows_max, self._options.bytes_max
+        if rows_max is not None and self._length > rows_max:
+            raise ResultTooLarge
+        sizes = (column.bytes_min(is_complete=is_complete) for column in self._columns.values())
+        if bytes_max is not None and self._length + sum(sizes) > bytes_max:
+            raise ResultTooLarge
+
+    def _skipped(self) -> tuple[_RowIndexes, _RowIndexes]:
+        """The rows that `skip` names by their lines, and those that it counts from the end."""
+        skip = self._options.skip or ()
+        lines, count = {line for line in skip if line > 0}, -min(skip, default=0)
+        named: _RowIndexes = {}
+        last: deque[tuple[int, int]] = deque(maxlen=max(count, 0))
+        for at, block in self._source.blocks() if skip else ():
+            if not lines and count <= 0:
+                break
+            rows = block.rows()
+            if lines:
+                begins = {
+                    line: index for index, line in enumerate(self._source.lines(at, rows)) if line in lines
+                }
+                named[at] = set(begins.values())
+                lines -= begins.keys()
+            last.extend((at, index) for index, row in enumerate(rows) if any(row))
+        if lines:
+            raise InvalidTable(f"skip names line {min(lines)}, and no row begins there")
+        counted: _RowIndexes = {}
+        for number, (at, index) in enumerate(reversed(last), 1):
+            if -number in skip:
+                counted.setdefault(at, set()).add(index)
+        return {at: indexes for at, indexes in named.items() if indexes}, counted
+
+    def _check_records(self, table: ColumnarTable) -> None:
+        """Raises TableWrong for rows that are no records as the others."""
+        if units := units_below_header(table, self._options.types):
+            name, unit = next(iter(units.items()))
+            line = self._line_of_cell(self._names.index(name), unit)
+            shown = ", ".join(map(_shown, units.values()))
+            raise InvalidTable(
+                f'line {line} looks like the units of the columns ({shown}): "skip": [{line}] leaves it out, and '
+                '"skip": [] takes it as a row like the others'
+            )
+        if label := total_at_end(table):
+            raise InvalidTable(
+                f"line {self._last_line()} looks like the totals of the lines above it ({_shown(label)}), which would "
+                'count twice: "skip": [-1] leaves the last line out, and "skip": [] takes it as a row like the others'
+            )
+
+    def _last_line(self) -> int:
+        """The line of the last row that is not empty."""
+        last: tuple[int, list[CellRow], CellRow] = (0, [[]], [])
+        for at, block in self._source.blocks():
+            rows = block.rows()
+            last = next(((at, rows, row) for row in reversed(rows) if any(row)), last)
+        return self._line(*last)
+
+    def _line(self, at: int, rows: Sequence[CellRow], target: CellRow) -> int:
+        lines = zip(self._source.lines(at, rows), rows, strict=False)
+        return next(line for line, row in lines if row is target)
+
+    def _take_header(self, at: int, rows: list[CellRow], remaining: list[CellRow]) -> list[CellRow]:
+        """Names the columns; returns the rows below."""
+        index = find_header_index(remaining) if self._options.header is None else 0
+        index += next((skipped for skipped, row in enumerate(remaining[index:]) if any(row)), len(remaining))
+        if index >= len(remaining):
+            return []
+        if self._options.header == 0:
+            self._set_names([f"column_{number}" for number in range(1, len(remaining[index]) + 1)])
+            return remaining[index:]
+        self._header_line = line = self._line(at, rows, remaining[index])
+        if self._options.header is None:
+            self._check_header(at, rows, remaining[index : index + NAMES_ABOVE_MAX])
+        if self._options.header is None and _unnamed_above_names(remaining[index:]):
+            raise InvalidTable(
+                f"line {line} names all columns but one, and the next line may have the names of all: say the number "
+                'of the line with the names as "header"'
+            )
+        self._set_names(_deduplicate_names([name.strip() for name in remaining[index]]))
+        return remaining[index + 1 :]
+
+    def _check_header(self, at: int, rows: list[CellRow], sample: list[CellRow]) -> None:
+        """Raise TableWrong if the first row of the sample does not seem to be the header, and warn if in doubt."""
+        first, line = sample[0], self._header_line
+        if not (self._options.types.keys() - {OTHER_COLUMNS}).isdisjoint(map(str.strip, first)):
+            return
+        if (index := header_below_preamble(sample)) is not None:
+            other = self._line(at, rows, sample[index])
+            raise InvalidTable(
+                f"the table seems to start in line {other} ({_shown_row(sample[index])}), below lines that are not "
+                f'part of it. Set "header": {other} to read from there, or "header": {line} if line {line} has the '
+                "column names"
+            )
+        role = first_row_role(first, sample[1:])
+        if role == "uncertain":
+            self._options.warnings.add(
+                f'line {line} was used as the column names, but it could be data. Set "header": 0 to read it as the '
+                f'first row, or "header": {line} to turn off this warning.'
+            )
+        if role == "data":
+            raise InvalidTable(
+                f'line {line} looks like data instead of column names ({_shown_row(first)}). Set "header": 0 to read '
+                f'it as the first row, with the columns column_1, column_2 and so on, or "header": {line} to use it '
+                "as the column names"
+            )
+
+    def _set_names(self, names: list[str]) -> None:
+        _check_names(self._options.types, names)
+        self._names = names
+        self._unnamed = {index for index, name in enumerate(names) if not name}
+        self._named = max([index for index, name in enumerate(names, 1) if name], default=1)
+        self._columns = {index: self._new_column(name) for index, name in enumerate(names) if name}
+
+    def _new_column(self, name: str) -> StoredColumn:
+        types = self._options.types
+        return StoredColumn(name, self._source.column(), types.get(name) or types.get(OTHER_COLUMNS))
+
+    def _normalize_widths(self, at: int, rows: list[CellRow], below: list[CellRow]) -> list[CellRow]:
+        """Of the rows `below` the header those that are not empty, as wide as it. Raises TableWrong for others."""
+        width = len(self._names)
+        remaining = [row for row in below if any(row)] if width > 1 else [row for row in below if row]
+        if not remaining or {*map(len, remaining)} == {width}:
+            return remaining
+        for row in remaining:
+            if len(row) > width and not any(row[width:]):
+                del row[width:]
+            elif self._named <= len(row) < width:
+                row += [""] * (width - len(row))
+            elif len(row) != width:
+                raise self._width_error(at, rows, row)
+        return remaining
+
+    def _add(self, cells: Sequence[Sequence[str]]) -> None:
+        """Takes rows into the table, by columns: their cells as the values of their columns."""
+        if self._unnamed:
+            self._find_unnamed(cells)
+        for index, column in self._columns.items():
+            column.extend(cells[index])
+        self._length += len(cells[0])
+
+    def _find_unnamed(self, cells: Sequence[Sequence[str]]) -> None:
+        """A column without a name is none while it has no cells: many programs end each line with a delimiter."""
+        found = {index for index in self._unnamed if any(cells[index])}
+        if not found:
+            return
+        self._unnamed -= found
+        others = [index for index, name in enumerate(self._names) if not name and index not in self._unnamed]
+        if len(others) > 1:
+            indexes = " and ".join(str(index + 1) for index in others)
+            raise InvalidTable(
+                f"line {self._header_line}, taken as the header, has no names for the columns {indexes}; {_OTHER_LINE}"
+            )
+        self._columns[others[0]] = column = self._new_column("")
+        if self._length:
+            column.extend([""] * self._length)
+
+    def _convert_declared_columns(self) -> None:
+        """Convert the columns that have a declared type."""
+        for index, column in sorted(self._columns.items()):
+            if column.declared_type is None or column.declared_type == "text":
+                continue
+            try:
+                column.values = list(convert_column(column.declared_type, column.values))
+            except InvalidCell as wrong:
+                line = self._line_of_cell(index, wrong.cell)
+                raise InvalidTable(
+                    f"line {line}, column {_shown(self._names[index])}: {_shown(wrong.cell)} {wrong.reason}"
+                ) from None
+
+    def _line_of_cell(self, column: int, cell: str) -> int:
+        """The line of the first row with this cell."""
+        for at, block in self._source.blocks():
+            rows = block.rows()
+            if any(row[column : column + 1] == [cell] for row in rows):
+                for line, row in zip(self._source.lines(at, rows), rows, strict=False):
+                    if row[column : column + 1] == [cell] and line > self._header_line:
+                        return line
+        return self._header_line
+
+    def _width_error(self, at: int, rows: list[CellRow], wrong: CellRow) -> InvalidTable:
+        line = self._line(at, rows, wrong)
+        header = f"the header in line {self._header_line}" if self._header_line else "the first row"
+        width, between, shown = (
+            len(self._names),
+            self._source.between,
+            f"{len(wrong)} cell{'s' * (len(wrong) > 1)}",
+        )
+        if len(wrong) < width:
+            why = "it is cut off, or no part of the table"
+        else:
+            why = (
+                f"a cell with {between} in it needs quotes around it"
+                if between
+                else "the others have no names"
+            )
+            why += f"; {_OTHER_LINE}" if line < NAMES_ABOVE_MAX else ""
+        shown += f", separated by {between}," if between else ""
+        return InvalidTable(f"line {line} has {shown} and {header} has {width}: {why}")
+
+
+def _without(rows: list[CellRow], others: Sequence[CellRow]) -> list[CellRow]:
+    gone = set(map(id, others))
+    return [row for row in rows if id(row) not in gone] if gone else rows
+
+
+def _deduplicate_names(names: Sequence[str]) -> list[str]:
+    """Each name once: the second `price` is `price_2`."""
+    found: list[str] = []
+    seen: set[str] = set()
+    taken = set(names)
+    for name in names:
+        own = name
+        if name and name in seen:
+            own = next(other for number in count(2) if (other := f"{name}_{number}") not in taken)
+            taken.add(own)
+        seen.add(name)
+        found.append(own)
+    return found
+
+
+def _check_names(types: Mapping[str, str], names: Sequence[str]) -> None:
+    for name in types:
+        if name not in names and name != OTHER_COLUMNS:
+            lower = {known.lower(): known for known in names[:1000]}
+            suggestions = get_close_matches(name[:_SHOWN_CHARS].lower(), lower, n=1)
+            hint = (
+                f"did you mean {lower[suggestions[0]]!r}?"
+                if suggestions
+                else (f"there are {', '.join(map(_shown, names[:20]))}; {_OTHER_LINE}")
+            )
+            raise InvalidTable(f"types names the column {_shown(name)}, which the table has not; {hint}")
+
+
+def _shown_row(row: CellRow) -> str:
+    cells = [cell for cell in row if cell]
+    return ", ".join(map(_shown, cells[:3])) + (", …" if len(cells) > 3 else "")
+
+
+def _shown(text: str) -> str:
+    return repr(text if len(text) <= _SHOWN_CHARS else text[:_SHOWN_CHARS] + "…")

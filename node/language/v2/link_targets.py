@@ -1,0 +1,74 @@
+"""What the name in `link(…)` means in a workflow: the question of one approval, or a signal. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from node.language.plan import Plan, StepPlan
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.steps.approval_decisions import signal_name
+
+WAITING_TYPES: Final = ("wait_signal", "approval")
+
+
+def signal_of(step: StepPlan) -> object:
+    """What a step that waits calls its signal, as it is written: a text, unless the step is wrong."""
+    return signal_name(step.id, step.type, step.step.data or {})
+
+
+def has_link(step: StepPlan) -> bool:
+    """Is it an approval that whoever has its link may read and answer?"""
+    return step.type == "approval" and (step.step.raw or {}).get("link") is True
+
+
+class LinkedApprovals:
+    """The approvals of a plan that say `"link": true`. One is meant by its id, unless a signal is called so, and by its
+    signal, unless another step waits for that too."""
+
+    def __init__(self, plan: Plan) -> None:
+        waiting = [step for step in plan.steps if step.type in WAITING_TYPES]
+        signals = Counter(str(signal_of(step)) for step in waiting)
+        linked = [step for step in waiting if has_link(step)]
+        self.by_name = {step.id: step for step in linked if step.id not in signals}
+        self.by_name |= {name: step for step in linked if signals[name := str(signal_of(step))] == 1}
+        self._approvals = {
+            name: step
+            for step in waiting
+            if step.type == "approval" and signals[name := str(signal_of(step))] == 1
+        }
+        self._body_of = {step: segment.scope for segment in plan.segments for step in segment.steps}
+        self._parent_scope = {
+            segment.body: segment.scope for segment in plan.segments if segment.body is not None
+        }
+
+    def depth(self, approval: StepPlan, step: int) -> int:
+        """How many loops stand around a question: so much of its own loop path names it for the step of this index.
+
+        Raises ExpressionError if the step is outside of one of them."""
+        approval_loops = self._loops(approval.index)
+        if self._loops(step)[: len(approval_loops)] != approval_loops:
+            raise ExpressionError(
+                f"{approval.id!r} asks once for each item of a loop: make its link in that loop, for the item"
+            )
+        return len(approval_loops)
+
+    def round_of(self, signal: str, step: int, path: tuple[int, ...]) -> tuple[str, tuple[int, ...]] | None:
+        """Return the id and loop path of the approval that a link to `signal` decides, if `step` creates it at `path`.
+
+        The result is None unless the approval is in a loop that also contains `step`.
+        """
+        approval = self._approvals.get(signal)
+        if approval is None:
+            return None
+        loops = self._loops(approval.index)
+        return (
+            (approval.id, path[: len(loops)]) if loops and self._loops(step)[: len(loops)] == loops else None
+        )
+
+    def _loops(self, step: int) -> list[int]:
+        bodies, body = [], self._body_of[step]
+        while body:
+            bodies.append(body)
+            body = self._parent_scope[body]
+        return bodies[::-1]

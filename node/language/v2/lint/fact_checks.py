@@ -1,0 +1,50 @@
+"""Warnings of facts that never get into the tables; see workflow/findings.py."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+
+from node.language.classification.propagation import ClassPropagator
+from node.language.classification.reads import ReadSet
+from node.language.definition import ValidationIssue
+from node.language.plan import Plan
+from node.language.v2.facts import KEY, facts_in, looks_like_facts
+
+
+def check_facts(plan: Plan) -> Iterable[ValidationIssue]:
+    """Of both levels."""
+    canonical = plan.definition.canonical
+    given = json.loads(canonical, parse_int=float).get(KEY) if b'"facts"' in canonical else None
+    if not given:
+        return
+    if plan.level == 1:
+        if looks_like_facts(given):
+            yield ValidationIssue(KEY, 'passed over at language level 1; write "language": 2')
+    elif not looks_like_facts(given):
+        text = (
+            'passed over: facts are expressions of inputs, node.ID and output, as {"amount": "inputs.amount"}'
+        )
+        yield ValidationIssue(KEY, text)
+    elif plan.classification is not None and plan.steps:
+        yield from _check_classified_facts(plan, ClassPropagator(plan, [plan.classification]), given)
+
+
+def classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> dict[str, set[str]]:
+    """Return the data classes that each fact reads. Facts that read none are left out."""
+    indexes, found = {step.id: step.index for step in plan.steps}, {}
+    for fact in facts_in(given):
+        steps = {indexes[step_id] for step_id in fact.expression.nodes if step_id in indexes}
+        steps.update(plan.terminals if fact.reads_output else ())
+        if classes := spread.classes_of(plan.steps[0], ReadSet(fact.inputs, frozenset(steps))):
+            found[fact.name] = classes
+    return found
+
+
+def _check_classified_facts(plan: Plan, spread: ClassPropagator, given: object) -> Iterable[ValidationIssue]:
+    for name, classes in classified_facts(plan, spread, given).items():
+        text = (
+            f"reads {', '.join(sorted(classes))}, and is left out, because analytics stores no encrypted data. If "
+            'everybody may read the value, compute it in a step with "class": "none", and read that step'
+        )
+        yield ValidationIssue(f"{KEY}.{name}", text)

@@ -1,0 +1,225 @@
+"""Validation warnings about strings that an expression uses as numbers.
+
+Types are known for literals, arithmetic, some functions, declared inputs, and the results of some steps. An expression
+whose types are unknown is checked when it runs, by `numeric_strings.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from node.language.definition import Definition, InputSpec, ValidationIssue
+from node.language.plan import Plan, StepPlan
+from node.language.v2.expressions.grammar import CompiledExpression, ExpressionParser, ExpressionToken
+from node.language.v2.expressions.numeric_strings import (
+    HOW_TO_CONVERT,
+    HOW_TO_JOIN,
+    OPERATOR_CHECKS,
+    numeric_value,
+)
+from node.language.v2.expressions.scope import Closure
+from node.language.v2.expressions.templates import StepData, split_template
+
+parsed_chars_max: Final = 200_000
+"""Expressions beyond this total length are not checked, which bounds the time for a very large workflow."""
+
+_NUMBER_FUNCTIONS: Final = frozenset(
+    {"number", "sum", "avg", "abs", "floor", "ceil", "round", "sqrt", "pow", "length", "size", "indexOf"}
+)
+_ELEMENT_STEPS: Final = frozenset(
+    {"filter", "map", "reduce", "find", "partition", "sort", "unique", "group_by", "flat_map", "while_loop"}
+)
+"""Step types whose `input` is not always the result of the previous step."""
+
+
+class _Type(NamedTuple):
+    """The static type of a value. Ordinary text has the empty kind, like a value of an unknown type."""
+
+    kind: str = ""  # "number", "string" (may be numeric), "numeric string" or ""
+    fields: Mapping[str, _Type] = {}
+
+
+_UNKNOWN: Final = _Type()
+_NUMBER: Final = _Type("number")
+_STRING: Final = _Type("string")
+_NUMERIC_STRING: Final = _Type("numeric string")
+
+
+def strings_used_as_numbers(plan: Plan) -> list[ValidationIssue]:
+    """Warn where a string that is or may be numeric is added to a number, or compared as if it were a number."""
+    inputs = _Type(fields={name: _input_type(spec) for name, spec in plan.definition.inputs.items()})
+    checker = _Checker(plan.definition, inputs)
+    found = [(step.step.index, text) for step in plan.steps for text in checker.check(step)]
+    return [ValidationIssue(f"nodes[{index}].data", text) for index, text in sorted(found)]
+
+
+class _Checker:
+    """Checks the steps in execution order, and records the type of each result."""
+
+    def __init__(self, definition: Definition, inputs: _Type) -> None:
+        self._definition = definition
+        self._inputs = inputs
+        self._results: dict[str, _Type] = {}
+        self._chars_left = parsed_chars_max
+
+    def check(self, step: StepPlan) -> set[str]:
+        """Return the warnings for one step."""
+        data = step.step.data
+        names = {"inputs": self._inputs}
+        if len(step.sources) == 1 and step.sources[0][1] is None and step.type not in _ELEMENT_STEPS:
+            names["input"] = self._results.get(step.sources[0][0], _UNKNOWN)
+        warnings: set[str] = set()
+        types: dict[str, _Type] = {}
+        for expression in data.expressions if isinstance(data, StepData) else ():
+            self._chars_left -= len(expression.text)
+            if self._chars_left >= 0:
+                parser = _TypingParser(expression.text, names, self._results)
+                types[expression.text] = parser.type_of(parser.parse())
+                warnings |= parser.warnings
+        self._results[step.id] = self._result_type(step, types)
+        return warnings
+
+    def _result_type(self, step: StepPlan, types: Mapping[str, _Type]) -> _Type:
+        data = step.step.data or {}
+        if (own := self._definition.parameters_of(step.step)) is not None:
+            return _schema_type(own[1].result)
+        match step.type:
+            case "number":
+                return _NUMBER
+            case "text_input":
+                return _data_type(data.get("text"), types)
+            case "set":
+                return _data_type(data.get("values"), types)
+            case "expression":
+                return types.get(data.get("expression", ""), _UNKNOWN)
+        return _UNKNOWN
+
+
+def _input_type(spec: InputSpec) -> _Type:
+    """Return the type of a declared input. Its format, choices or default can show that it is ordinary text."""
+    if spec.type != "string":
+        return _NUMBER if spec.type == "number" else _UNKNOWN
+    examples = spec.choices or ([spec.default] if spec.default else [])
+    if spec.format is not None or (examples and all(numeric_value(each) is None for each in examples)):
+        return _UNKNOWN
+    return _NUMERIC_STRING if examples else _STRING
+
+
+def _schema_type(schema: Any, depth_left: int = 5) -> _Type:
+    """Return the type that the JSON Schema of a step's result describes."""
+    if not isinstance(schema, dict) or depth_left == 0:
+        return _UNKNOWN
+    if schema.get("type") in ("number", "integer"):
+        return _NUMBER
+    if schema.get("type") == "string":
+        return _UNKNOWN if "enum" in schema or "format" in schema else _STRING
+    fields = schema.get("properties")
+    if not isinstance(fields, dict):
+        return _UNKNOWN
+    return _Type(fields={name: _schema_type(field, depth_left - 1) for name, field in fields.items()})
+
+
+def _data_type(data: Any, types: Mapping[str, _Type]) -> _Type:
+    """Return the type of a step's data after its templates are filled in."""
+    if isinstance(data, dict):
+        return _Type(fields={name: _data_type(field, types) for name, field in data.items()})
+    if type(data) is str and "{{" in data:
+        first, *others = split_template(data)
+        return (
+            types.get(first.text, _UNKNOWN)
+            if isinstance(first, CompiledExpression) and not others
+            else _UNKNOWN
+        )
+    if type(data) in (int, float):
+        return _NUMBER
+    return _UNKNOWN if numeric_value(data) is None else _NUMERIC_STRING
+
+
+class _TypingParser(ExpressionParser):
+    """Parses a valid expression, infers the types of its parts, and collects warnings."""
+
+    def __init__(self, text: str, names: Mapping[str, _Type], results: Mapping[str, _Type]) -> None:
+        super().__init__(text)
+        self.warnings: set[str] = set()
+        self._names = names
+        self._results = results
+        self._types: dict[Closure, _Type] = {}
+        self._literals: dict[Closure, str] = {}
+
+    def type_of(self, run: Closure) -> _Type:
+        return self._types.get(run, _UNKNOWN)
+
+    def _typed(self, run: Closure, found: _Type) -> Closure:
+        self._types[run] = found
+        return run
+
+    def primary(self) -> Closure:
+        token, start = self.tokens[self.at], self.at
+        run = super().primary()
+        if token.kind == "number":
+            return self._typed(run, _NUMBER)
+        if token.kind == "text" and numeric_value(literal := self.text_at(start, self.at)) is not None:
+            self._literals[run] = str(literal)
+            return self._typed(run, _NUMERIC_STRING)
+        if self.free_at[-1:] == [start] and self.at == start + 1:
+            return self._typed(run, self._name_type(token.value))
+        return run
+
+    def _name_type(self, name: str) -> _Type:
+        if name in ("input", "inputs", "item", "index", "loop", "context", "variables", "execution"):
+            return self._names.get(name, _UNKNOWN)
+        return self._names.get("input", _UNKNOWN).fields.get(name, _UNKNOWN)
+
+    def node_reference(self) -> Closure | None:
+        run = super().node_reference()
+        if run is None or not self.references:
+            return run
+        return self._typed(run, self._results.get(self.references[-1].step_id, _UNKNOWN))
+
+    def part(self, run: Closure, start: int, field: str | None, target: Closure) -> Closure:
+        if field is None and self.tokens[self.at - 3].value == "[":
+            field = self.text_at(self.at - 2, self.at - 1)
+        return self._typed(run, self.type_of(target).fields.get(field or "", _UNKNOWN))
+
+    def call(
+        self, name: ExpressionToken, receiver: Closure | None, receiver_text: str | None = None
+    ) -> Closure:
+        run = super().call(name, receiver, receiver_text)
+        return self._typed(run, _NUMBER if name.value in _NUMBER_FUNCTIONS else _UNKNOWN)
+
+    def join(self, run: Closure, sign: str, *parts: Closure) -> Closure:
+        if sign == "??" and self.type_of(parts[1]).kind:
+            self._typed(run, self.type_of(parts[0]))
+        return super().join(run, sign, *parts)
+
+    def unary(self) -> Closure:
+        has_sign = self.peek("-", "+")
+        run = super().unary()
+        return self._typed(run, _NUMBER) if has_sign else run
+
+    def binary(self, sign: str, left: Closure, right: Closure, position: int) -> Closure:
+        kinds = {self.type_of(left).kind, self.type_of(right).kind}
+        if problem := self._problem(sign, kinds, self._literals.get(left), self._literals.get(right)):
+            advice = f"{HOW_TO_CONVERT}. {HOW_TO_JOIN}" if sign == "+" else f"{HOW_TO_CONVERT}."
+            shown = self.text if len(self.text) <= 120 else self.text[:117] + "..."
+            self.warnings.add(f"{sign} {problem} (at character {position + 1} of: {shown}). {advice}")
+        is_number = sign in ("-", "*", "/", "%", "**") or (sign == "+" and kinds == {"number"})
+        return self._typed(super().binary(sign, left, right, position), _NUMBER if is_number else _UNKNOWN)
+
+    def _problem(self, sign: str, kinds: set[str], left: str | None, right: str | None) -> str:
+        """Describe what an operator does wrong with these kinds. `left` and `right` are numeric string literals."""
+        is_ordering = sign in ("<", "<=", ">", ">=")
+        if "number" in kinds and kinds & {"string", "numeric string"}:
+            if sign == "+":
+                return "joins a string and a number as text instead of adding them"
+            if sign in ("==", "!="):
+                return "compares a string with a number, and they are never equal"
+            return "cannot compare a string with a number, so the step fails" if is_ordering else ""
+        if left is not None and right is not None and sign in OPERATOR_CHECKS:
+            found: set[str] = set()
+            OPERATOR_CHECKS[sign](found, left, right)
+            return "treats numeric strings as text" if found else ""
+        if is_ordering and "numeric string" in kinds and "" not in kinds:
+            return "orders strings alphabetically, not by their numeric value"
+        return ""

@@ -1,0 +1,321 @@
+"""The loader of level 2: every problem with its place, nothing passed over.
+
+A step's data becomes `Data`: numbers as floats, with the template of its texts and the expressions it holds, compiled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from difflib import get_close_matches
+from itertools import chain, islice
+from typing import Any, Final
+
+from node.language.classification.declarations import read_classification
+from node.language.definition import Definition, FlowEdge, InputSpec, LoadError, ValidationIssue
+from node.language.inputs import parse_inputs
+from node.language.loading.type_inference import infer_type
+from node.language.messages import StepPolicy
+from node.language.packages.pins import Packages, package_step_hint, step_names
+from node.language.packages.step_data import schema_with_code, validate_step_arguments, with_code_quoted
+from node.language.policies.node_labels import find_label_conflicts
+from node.language.policies.policy import (
+    KEY_NAMES,
+    NO_POLICY,
+    PolicyInvalid,
+    WorkflowPolicy,
+    key_expressions_in,
+    parse_policy,
+    parse_workflow_policy,
+)
+from node.language.steps.base import Step, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.grammar import CompiledExpression, compile_expression
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.expressions.templates import DataTemplate, StepData, compile_template, with_fields
+from node.language.v2.facts import validate_facts
+from node.language.v2.shapes import StepShape, has_template, validate_step_data
+from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.v2.steps.url_templates import compile_url_template
+from node.language.values import from_json
+
+ID_LENGTH_MAX: Final = 200
+PROBLEMS_MAX: Final = 100
+HINTS_MAX: Final = 20  # problems for which a name that was meant is looked for
+HINT_NAMES_MAX: Final = 1000
+_OPEN: Final = StepShape(open=True)
+
+
+def load(
+    tree: Mapping[str, Any], canonical: bytes, step_types: Mapping[str, StepType], packages: Packages
+) -> Definition:
+    """The definition of a parsed payload. `step_types` may hold types of the user's beside the built-in ones.
+
+    Raises LoadError with every problem; a type that was meant is looked for in `packages` too.
+    """
+    own = {name: step_type for name, step_type in step_types.items() if name not in LEVEL1}
+    loader = _Loader(own, packages)
+    definition = loader.load(tree, canonical)
+    if loader.problems:
+        first = loader.problems[0]
+        raise LoadError(f"{first.path}: {first.message}", loader.problems[:PROBLEMS_MAX])
+    return definition
+
+
+def _quote(text: str) -> str:
+    return repr(text if len(text) <= ID_LENGTH_MAX else text[:ID_LENGTH_MAX] + "…")
+
+
+class _Loader:
+    def __init__(self, own: Mapping[str, StepType], packages: Packages) -> None:
+        self.packages = packages
+        self.custom_types = own
+        self.types = {**LEVEL2, **own}
+        self.names = sorted({*SHAPES, *own})
+        self.problems: list[ValidationIssue] = []
+
+    def problem(self, path: str, message: str) -> None:
+        self.problems.append(ValidationIssue(path, message))
+
+    def hint(self, wrong: str, known: Iterable[str]) -> str:
+        """What was meant, perhaps: only for the problems that are shown, since looking takes time."""
+        if len(self.problems) >= HINTS_MAX or len(wrong) > ID_LENGTH_MAX:
+            return ""
+        suggestions = get_close_matches(wrong, list(islice(known, HINT_NAMES_MAX)), n=1)
+        return f"; did you mean {suggestions[0]!r}?" if suggestions else ""
+
+    def load(self, tree: Mapping[str, Any], canonical: bytes) -> Definition:
+        workflow_id = tree.get("workflow_id")
+        if workflow_id is not None and type(workflow_id) is not str:
+            self.problem("workflow_id", "must be a text")
+        nodes, edges = self.array(tree, "nodes"), self.array(tree, "edges")
+        steps = tuple(
+            step for index, node in enumerate(nodes) if (step := self.step(index, node)) is not None
+        )
+        seen: dict[str, int] = {}
+        for step in steps:
+            if step.id in seen:
+                self.problem(
+                    f"nodes[{step.index}].id", f"id {step.id!r} is used twice (nodes[{seen[step.id]}] has it)"
+                )
+            seen.setdefault(step.id, step.index)
+        for index, node in enumerate(nodes) if len(steps) < len(nodes) else ():
+            if isinstance(node, dict) and type(node.get("id")) is str:
+                seen.setdefault(node["id"], index)  # a step that is refused is still there for its edges
+        flows = tuple(
+            edge for index, item in enumerate(edges) if (edge := self.edge(index, item, seen)) is not None
+        )
+        inputs, limits = self.inputs(tree.get("inputs")), self.limits(tree.get("policy"))
+        self.problems += find_label_conflicts(limits.labels, steps)
+        classification = read_classification(tree, steps, self.problems)
+        if wrong := tuple(validate_facts(tree.get("facts"), steps, flows, inputs)):
+            classification = replace(classification, problems=classification.problems + wrong)
+        return Definition(
+            2, workflow_id or "", steps, flows, inputs, self.types, canonical, limits, classification
+        )
+
+    def limits(self, policy: Any) -> WorkflowPolicy:
+        if policy is None:
+            return NO_POLICY
+        try:
+            limits = parse_workflow_policy(policy)
+        except PolicyInvalid as error:
+            self.problem(f"policy.{error.path}".removesuffix("."), str(error))
+            return NO_POLICY
+        self.check_policy_keys("policy", limits)
+        return limits
+
+    def array(self, tree: Mapping[str, Any], key: str) -> Sequence[Any]:
+        value = tree.get(key)
+        if value is None:
+            return []
+        if not isinstance(value, list):
+            self.problem(key, "must be an array")
+            return []
+        return value
+
+    def inputs(self, declared: Any) -> Mapping[str, InputSpec]:
+        if declared is None:
+            return {}
+        try:
+            return parse_inputs(declared)
+        except LoadError as error:
+            self.problems += error.problems
+            return {}
+
+    # --- nodes
+
+    def step(self, index: int, node: Any) -> Step | None:
+        path = f"nodes[{index}]"
+        if not isinstance(node, dict):
+            self.problem(path, "must be an object")
+            return None
+        step_id = node.get("id")
+        if type(step_id) is not str or not step_id or len(step_id) > ID_LENGTH_MAX:
+            self.problem(f"{path}.id", f"must be a text of 1 to {ID_LENGTH_MAX} characters")
+            return None
+        if not step_id.isprintable():
+            self.problem(f"{path}.id", "must be of printable characters")
+            return None
+        data = node.get("data")
+        if data is not None and not isinstance(data, dict):
+            self.problem(f"{path}.data", "must be an object")
+            return None
+        data = data or {}
+        type_name = node.get("type") or infer_type(data)
+        if type(type_name) is not str or type_name not in self.names:
+            if type(type_name) is not str:
+                self.problem(f"{path}.type", "must be a text")
+            elif not type_name:
+                self.problem(f"{path}.type", "the step has no type, and its data does not tell")
+            else:
+                hint = self.hint(type_name, self.types_like(type_name)) or package_step_hint(type_name)
+                hint = hint or "; GET /v1/step-types lists the types"
+                self.problem(f"{path}.type", f"unknown step type {_quote(type_name)}{hint}")
+            return None
+        is_users = type_name in OVERRIDABLE_TYPES and type_name in self.custom_types
+        shape = _OPEN if is_users else SHAPES.get(type_name, _OPEN)
+        raw = data
+        if type_name == "for_each":
+            data = {name: value for name, value in raw.items() if name != "subject"}  # read_marks takes it
+        for field, message in validate_step_data(type_name, shape, data):
+            self.problem(f"{path}.data.{field}", message)
+        named = data.get("step") if type_name == "task" else None
+        if type(named) is str and named not in self.custom_types and not has_template(named):
+            known = ", ".join(sorted(self.custom_types)) or "none; load its module with --load MODULE"
+            self.problem(
+                f"{path}.data.step",
+                f"no Python step {_quote(named)} is registered (registered: {known}){package_step_hint(named)}",
+            )
+        if type(named) is str:
+            self.check_custom_fields(f"{path}.data.args", named, data.get("args") or {})
+        else:
+            self.check_custom_fields(f"{path}.data", type_name, data)
+        own = self.custom_types.get(named if type(named) is str else type_name)
+        fields = self.data(path, shape, data, None if own is None else schema_with_code(own, type_name))
+        if fields.secrets and type_name not in ("http", "task") and shape is not _OPEN:
+            named = ", ".join(f"secrets.{name}" for name in sorted(fields.secrets))
+            text = f"{named}: only http steps and Python steps may read a secret; a {type_name} step would show it"
+            self.problem(f"{path}.data", text)
+        return Step(step_id, type_name, fields, raw, self.policy(path, node), index, is_users)
+
+    def types_like(self, name: str) -> Iterable[str]:
+        """No built-in type is meant by `mail.send`."""
+        return chain(self.custom_types if "." in name else self.names, step_names(self.packages))
+
+    def check_custom_fields(self, path: str, name: str, given: Any) -> None:
+        """What a Python step cannot do without; a template may give all of it."""
+        own = self.custom_types.get(name)
+        if own is not None and len(self.problems) < PROBLEMS_MAX:
+            self.problems += validate_step_arguments(own, given, path, 2)
+        if own is None or own.check is None or not isinstance(given, dict):
+            return
+        try:
+            own.check(given)
+        except ValueError as error:
+            self.problem(path, str(error))
+
+    def data(
+        self, path: str, shape: StepShape, data: Mapping[str, Any], with_code: dict[str, Any] | None
+    ) -> StepData:
+        fields: dict[str, Any] = from_json(dict(data))
+        expressions: list[CompiledExpression] = []
+        templated: dict[str, Any] = {}
+        kinds = {field.name: field.kind for field in shape.fields}
+        fields = {name: value for name, value in fields.items() if value is not None or name not in kinds}
+        for name, value in fields.items():
+            kind = kinds.get(name)
+            try:
+                if kind == "expression" and type(value) is str:
+                    expressions.append(compile_expression(value))
+                elif kind == "cases" and isinstance(value, list):
+                    expressions += [
+                        compile_expression(case["when"])
+                        for case in value
+                        if isinstance(case, dict) and type(case.get("when")) is str and case["when"]
+                    ]
+                elif name != "label":
+                    templated[name] = value
+            except ExpressionError:
+                continue  # problems_of has said so
+        if with_code is not None:
+            templated = with_code_quoted(with_code, templated)
+        url_templates: dict[str, DataTemplate] = {}
+        for name, value in list(templated.items()):
+            try:
+                compile_template(value)
+                if kinds.get(name) == "address" and type(value) is str:
+                    url_template = compile_url_template(value, is_relative=data.get("client") is not None)
+                    if url_template is not None:
+                        url_templates[name] = url_template
+                        del templated[name]
+            except ExpressionError as error:
+                self.problem(f"{path}.data.{name}", f"template: {error}")
+                del templated[name]
+        template = with_fields(compile_template(templated), url_templates)
+        if template is not None:
+            expressions += template.expressions
+        return StepData(fields, template, tuple(expressions))
+
+    def policy(self, path: str, node: Mapping[str, Any]) -> Any:
+        if node.get("policy") is None:
+            return None
+        try:
+            policy = parse_policy(node["policy"])
+        except PolicyInvalid as error:
+            self.problem(f"{path}.policy.{error.path}".removesuffix("."), str(error))
+            return None
+        self.check_policy_keys(f"{path}.policy", policy)
+        return policy
+
+    def check_policy_keys(self, path: str, policy: StepPolicy | WorkflowPolicy) -> None:
+        for key_path, text in key_expressions_in(policy).items():
+            try:
+                key = compile_expression(text)
+            except ExpressionError as error:
+                self.problem(f"{path}.{key_path}", str(error))
+                continue
+            hidden = {f"node.{id}" for id in key.nodes} | {f"secrets.{name}" for name in key.secrets}
+            if others := hidden | (key.names - KEY_NAMES - {"item"}):
+                message = (
+                    f"a key can read only inputs, tenant, execution and a loop's item; not {min(others)!r}"
+                )
+                self.problem(f"{path}.{key_path}", message)
+            elif "item" in key.names and isinstance(policy, WorkflowPolicy):
+                message = "a workflow's key cannot read item; move the limit to a step in the loop's body"
+                self.problem(f"{path}.{key_path}", message)
+            if any(call.name == "link" for call in key.calls):
+                self.problem(
+                    f"{path}.{key_path}", "link() is for steps that run: a key is computed before any does"
+                )
+            zoned = sorted(call.name for call in key.calls if call.has_zone())
+            if zoned:
+                message = (
+                    f"{zoned[0]} takes no time zone here: nodes may have different rules of zones; use UTC"
+                )
+                self.problem(f"{path}.{key_path}", message)
+
+    # --- edges
+
+    def edge(self, index: int, item: Any, steps: Mapping[str, int]) -> FlowEdge | None:
+        path = f"edges[{index}]"
+        if not isinstance(item, dict):
+            self.problem(path, "must be an object")
+            return None
+        ends = []
+        for end in ("source", "target"):
+            value = item.get(end)
+            if type(value) is not str or value not in steps:
+                if type(value) is not str:
+                    self.problem(f"{path}.{end}", "must be the id of a step")
+                else:
+                    self.problem(
+                        f"{path}.{end}", f"no step has the id {_quote(value)}{self.hint(value, steps)}"
+                    )
+                return None
+            ends.append(value)
+        handle = item.get("sourceHandle") if item.get("sourceHandle") is not None else item.get("condition")
+        if handle is not None and type(handle) is not str:
+            self.problem(f"{path}.sourceHandle", "must be a text or null")
+            return None
+        return FlowEdge(ends[0], ends[1], handle or None)

@@ -1,0 +1,427 @@
+"""The table of step types of level 2: what runs (`LEVEL2`) and what their data may hold (`SHAPES`).
+What people are told of each type and field is in workflow/catalogue/.
+
+A type that level 1 has and that means the same here runs level 1's function on plain values (`_lifted`).
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
+from typing import Any, Final
+
+from node.language.policies.policy import attempts_max, seconds_max
+from node.language.steps.base import Field, RunState, Services, Step, StepFailed, StepType, Suspend
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.operators import to_plain_value
+from node.language.v2.expressions.scope import ExpressionError, secrets_of
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.formats import run_format, run_parse
+from node.language.v2.shapes import DataField as F
+from node.language.v2.shapes import StepShape, rendered_data_problem
+from node.language.v2.steps import analytics, approval, approval_forms, control, expression_steps, http
+from node.language.v2.steps.approval_decisions import needed_max
+from node.language.v2.steps.expression_steps import array_of, scope_of
+from node.language.v2.steps.shared_errors import without_go_names
+from node.language.v2.steps.v1_variants import VARIANTS
+from node.language.values import Value, with_floats
+
+_ARRAY_STEPS = frozenset({"slice", "chunk", "reverse", "sample", "compact", "transpose"})
+"""Level-1 functions that work on an array in their first input."""
+
+# fmt: off
+_SAME_AS_LEVEL1 = (
+    "number", "text_input", "boolean_input", "date_input", "datetime_input", "visualization", "renderer", "operation",
+    "text_operation", "extract", "transform", "slice", "chunk", "reverse", "zip", "sample", "range",
+    "compact", "transpose", "variable", "accumulator", "counter", "context_variable", "context_constant", "parallel",
+    "join", "split", "schema_validator",
+)
+# fmt: on
+
+_EXACT_VALUE_TYPES = frozenset(
+    {"number", "context_variable", "context_constant", "zip", "accumulator", "counter", "range"}
+)
+"""Types that take values of their data as they are, long numbers and bytes too."""
+
+_KIND_OF_LEVEL1: Final[Mapping[str, str]] = {
+    "string": "text",
+    "number": "number",
+    "integer": "integer",
+    "int64": "integer",
+    "bool": "boolean",
+    "any": "any",
+    "any_number": "number",
+    "duration": "duration",
+    "string_list": "texts",
+    "cases": "cases",
+    "context_values": "context_values",
+}
+
+
+_NULL_OF_LEVEL1: Final = dict.fromkeys(("context_value", "fill_missing"), "a value like any other")
+
+
+def _adapt_level1_type(step_type: StepType) -> StepType:
+    """A level-1 type for level 2: plain inputs and results, errors where level 1 answers with an error object."""
+    run = VARIANTS.get(step_type.name, step_type.run)
+    fields, takes_array = step_type.fields, step_type.name in _ARRAY_STEPS
+
+    def run_plain(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        prepared = Step(step.id, step.type, _level1_data(step, fields), step.raw, step.policy, step.index)
+        values: Sequence[Value] = [array_of(step, inputs)] if takes_array else inputs
+        try:
+            result = to_plain_value(run(prepared, values, state, services))
+        except StepFailed as error:
+            error.text = without_go_names(error.text)
+            error.args = (error.text,)
+            raise
+        if takes_array and type(result) is dict and type(result.get("error")) is str:
+            raise StepFailed(f"{step.type}: {result['error']}", code="wrong_type", retryable=False)
+        return result
+
+    return StepType(step_type.name, (), step_type.effect, run_plain, step_type.data_name, needs_data=False)
+
+
+def _level1_data(step: Step, fields: Sequence[Field]) -> dict[str, Any]:
+    data = step.data or {}
+    prepared: dict[str, Any] = {}
+    for field in fields:
+        value = data.get(field.name)
+        if value is not None and field.kind in ("integer", "int64"):
+            value = int(value)
+        elif field.kind in ("number", "any_number", "any") and step.type not in _EXACT_VALUE_TYPES:
+            value = with_floats(value)
+        prepared[field.name] = value
+    return prepared
+
+
+def _shape_of_level1(step_type: StepType, **more: Any) -> StepShape:
+    fields = tuple(
+        F(field.name, _KIND_OF_LEVEL1[field.kind], field.required, null=_NULL_OF_LEVEL1.get(field.name, ""))
+        for field in step_type.fields
+    )
+    return StepShape(fields, **more)
+
+
+_CONDITION = F("condition", "expression", True)
+_FIELD = F("field", "text")
+_KEY = F("key", "expression")
+_TIMEOUT = F("timeout", "duration")
+_SQL = F(
+    "sql", "text", fixed=True, why_fixed="a value must not become SQL; write $name, and give it in `params`"
+)
+
+SHAPES: Final[Mapping[str, StepShape]] = MappingProxyType(
+    {
+        # expressions
+        "expression": StepShape((F("expression", "expression", True),)),
+        "condition": StepShape(
+            (_CONDITION, F("true_path", "text"), F("false_path", "text")), ("true", "false")
+        ),
+        "switch": StepShape((F("cases", "cases", True),), None),
+        "filter": StepShape((_CONDITION,)),
+        "map": StepShape((F("expression", "expression"), _FIELD), one_of=("expression", "field")),
+        "reduce": StepShape(
+            (F("expression", "expression", True), F("initial_value", "any", null="a value like any other"))
+        ),
+        "find": StepShape(
+            (F("condition", "expression"), F("expression", "expression"), F("return_index", "boolean")),
+            one_of=("condition", "expression"),
+        ),
+        "partition": StepShape(
+            (F("condition", "expression"), F("expression", "expression")), one_of=("condition", "expression")
+        ),
+        "sort": StepShape((_FIELD, _KEY, F("order", "text", choices=("asc", "desc")))),
+        "unique": StepShape((_FIELD, F("by_field", "text"), _KEY)),
+        "group_by": StepShape(
+            (
+                _FIELD,
+                F("key_field", "text"),
+                _KEY,
+                F("aggregate", "text", choices=("count", "sum", "avg", "min", "max", "values")),
+                F("value_field", "text"),
+            ),
+            one_of=("field", "key_field", "key"),
+        ),
+        "flat_map": StepShape((_FIELD, F("expression", "expression"))),
+        # loops
+        "for_each": StepShape(
+            (
+                F("items", "any", null="see null_items"),
+                F("null_items", "text", choices=("error", "empty")),
+                F("max_concurrency", "integer", least=1, most=100_000),
+                F("tolerated_failures", "integer", least=0),
+                F("max_iterations", "integer", least=1),
+            ),
+            ("item", "done"),
+            loop="item",
+        ),
+        "while_loop": StepShape(
+            (F("condition", "expression", True), F("max_iterations", "integer", least=1)),
+            ("body", "done"),
+            loop="body",
+        ),
+        # guards
+        "retry": StepShape(
+            (
+                F("max_attempts", "integer", least=1, most=attempts_max, fixed=True),
+                F("backoff_strategy", "text", choices=("exponential", "linear", "constant"), fixed=True),
+                F("initial_delay", "duration", most=seconds_max, fixed=True),
+                F("max_delay", "duration", most=seconds_max, fixed=True),
+                F("multiplier", "number", least=1, most=1000, fixed=True),
+                F("retry_on_errors", "texts", fixed=True),
+            ),
+            guard=True,
+        ),
+        "timeout": StepShape(
+            (
+                F("timeout", "duration", True, least=0.001, most=seconds_max, fixed=True),
+                F("timeout_action", "text", fixed=True),
+            ),
+            guard=True,
+        ),
+        "try_catch": StepShape(
+            (
+                F("fallback_value", "any", null="a value like any other"),
+                F("continue_on_error", "boolean", fixed=True),
+                F("error_output_path", "text", fixed=True),
+            ),
+            guard=True,
+        ),
+        # waits and effects
+        "delay": StepShape(
+            (F("duration", "duration"), F("until", "time"), F("zone", "text")), one_of=("duration", "until")
+        ),
+        "wait_signal": StepShape((F("name", "text", True), _TIMEOUT), ("received", "timeout")),
+        "approval": StepShape(
+            (
+                F("name", "text"),
+                _TIMEOUT,
+                F("approvers", "texts"),
+                F("needed", "integer", least=1, most=needed_max, fixed=True),
+                F("not_starter", "boolean", fixed=True),
+                F("title", "text", null="none", as_text=True),
+                F("text", "text", null="none", as_text=True),
+                F("show", "object", null="nothing"),
+                F("form", "object", fixed=True),
+                F("choices", "texts", fixed=True),
+                F("link", "boolean", fixed=True),
+                F("remind", "duration", least=approval_forms.REMIND_S_MIN),
+                F("escalate", "object"),
+            ),
+            ("approved", "rejected", "timeout", approval_forms.REMIND),
+            check=approval_forms.check_approval_data,
+        ),
+        "sub_workflow": StepShape(
+            (
+                F("workflow_id", "text", True),
+                F("version", "version", null="live"),
+                F("inputs", "object"),
+                F("on_cancel", "text", choices=("cancel", "abandon")),
+            )
+        ),
+        "task": StepShape((F("step", "text", True, fixed=True), F("args", "object"))),
+        "http": StepShape(
+            (
+                F("url", "address", True),
+                F("method", "text", choices=http.METHODS),
+                F("headers", "object"),
+                F("query", "object"),
+                F("body", "any", null="none"),
+                F("form", "object"),
+                F("multipart", "object"),
+                F("timeout", "duration", least=0.001, most=seconds_max),
+                F("expected_statuses", "any"),
+                F("response", "text", choices=("body", "full")),
+                F("client", "text"),
+            ),
+            either=("body", "form", "multipart"),
+        ),
+        "analytics": StepShape(
+            (_SQL, F("query", "text"), F("params", "object", null="none")),
+            one_of=("sql", "query"),
+            either=("sql", "query"),
+            check=analytics.check_analytics_data,
+        ),
+        "cache": StepShape(
+            (
+                F("cache_op", "text", True, choices=("get", "set", "delete")),
+                F("cache_key", "text", True),
+                F("ttl", "duration"),
+            )
+        ),
+        "rate_limiter": StepShape(
+            (
+                F("max_requests", "integer", True, least=1, most=1_000_000),
+                F("per_duration", "duration", True, least=0.001, most=seconds_max),
+                F("key", "text"),
+                F("strategy", "text", choices=("fixed_window",)),
+            )
+        ),
+        "throttle": StepShape(
+            (F("requests_per_second", "number", True, least=1e-5, most=1_000_000), F("key", "text"))
+        ),
+        # values
+        "set": StepShape((F("values", "object", True),)),
+        "fail": StepShape(
+            (F("message", "text", null="as without it"), F("code", "text", null="as without it"))
+        ),
+        "log": StepShape(
+            (
+                F("message", "text", True),
+                F("level", "text", choices=("debug", "info", "warning", "error")),
+                F("fields", "object"),
+            )
+        ),
+        "parse": StepShape(
+            (
+                F("input_type", "text"),
+                F("delimiter", "text"),
+                F("sheet", "text"),
+                F("header", "integer", least=0),
+                F("skip", "lines"),
+                F("types", "column_types"),
+                F("encoding", "text"),
+            )
+        ),
+        "format": StepShape(
+            (
+                F("output_type", "text", True),
+                F("pretty_print", "boolean"),
+                F("columns", "texts"),
+                F("include_headers", "boolean"),
+                F("sheet", "text"),
+                F("delimiter", "text"),
+                F("guard_formulas", "boolean"),
+            )
+        ),
+        **{name: _shape_of_level1(LEVEL1[name]) for name in _SAME_AS_LEVEL1},
+        **{
+            name: _shape_of_level1(LEVEL1[name], one_of=("context_values", "context_name"))
+            for name in ("context_variable", "context_constant")
+        },
+    }
+)
+
+
+MESSAGE_TYPES: Final = frozenset({"approval", "fail", "log"})
+"""Step types whose templates build a text for people to read."""
+
+OVERRIDABLE_TYPES: Final = frozenset({analytics.ANALYTICS})
+"""Built-in types that are younger than users' own: where a module has a type of that name, it is the module's."""
+
+
+def shape_of(step: Step) -> StepShape | None:
+    """None for a step of a user's type."""
+    return None if step.overrides_builtin else SHAPES.get(step.type)
+
+
+def _render_step(
+    shape: StepShape,
+    step: Step,
+    inputs: Sequence[Value],
+    state: RunState,
+    services: Services,
+    *,
+    has_begun: bool,
+) -> Step:
+    """The step with its templates filled in and checked; itself when it has none."""
+    data = step.data
+    if not isinstance(data, StepData) or data.template is None:
+        return step
+    scope = scope_of(inputs, state, services)
+    if scope.secrets:
+        scope.secrets = secrets_of(step.id, scope.secrets)
+    if services.filled_texts is not None and step.type in MESSAGE_TYPES:
+        scope.texts = services.filled_texts[step.id] = {}
+    try:
+        values = data.template.fill(scope)
+    except ExpressionError as error:
+        raise StepFailed(f"{step.type}: {error}", code="expression", retryable=False) from None
+    fields = {**data, **values}
+    problem = rendered_data_problem(shape, fields, has_begun=has_begun)
+    if problem is not None:
+        raise StepFailed(f"{step.type}: {problem}", code="invalid_data", retryable=False)
+    return Step(step.id, step.type, fields, step.raw, step.policy, step.index)
+
+
+def with_templates(step_type: StepType, shape: StepShape, args: str | None = None) -> StepType:
+    """The step type on data whose templates are filled in; with `args` the function gets only that field of it."""
+    run, wait = step_type.run, step_type.wait
+
+    def prepared(
+        step: Step,
+        inputs: Sequence[Value],
+        state: RunState,
+        services: Services,
+        *,
+        has_begun: bool = wait is not None,
+    ) -> Step:
+        filled = _render_step(shape, step, inputs, state, services, has_begun=has_begun)
+        if args is None:
+            return filled
+        fields = (filled.data or {}).get(args) or {}
+        return Step(step.id, step_type.name, fields, step.raw, step.policy, step.index)
+
+    def wait_prepared(
+        step: Step, inputs: Sequence[Value], state: RunState, services: Services
+    ) -> Suspend | None:
+        assert wait is not None
+        return wait(prepared(step, inputs, state, services, has_begun=False), inputs, state, services)
+
+    waits = wait_prepared if wait is not None else None
+    if inspect.iscoroutinefunction(run):
+
+        async def run_async(
+            step: Step, inputs: Sequence[Value], state: RunState, services: Services
+        ) -> Value:
+            return await run(prepared(step, inputs, state, services), inputs, state, services)
+
+        return StepType(step_type.name, (), step_type.effect, run_async, wait=waits, needs_data=False)
+
+    def run_sync(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        return run(prepared(step, inputs, state, services), inputs, state, services)
+
+    return StepType(step_type.name, (), step_type.effect, run_sync, wait=waits, needs_data=False)
+
+
+_NATIVE_TYPES: Final = (
+    StepType("expression", (), "pure", expression_steps.run_expression),
+    StepType("condition", (), "pure", expression_steps.run_condition),
+    StepType("switch", (), "pure", expression_steps.run_switch),
+    StepType("filter", (), "pure", expression_steps.run_filter),
+    StepType("map", (), "pure", expression_steps.run_map),
+    StepType("reduce", (), "pure", expression_steps.run_reduce),
+    StepType("find", (), "pure", expression_steps.run_find),
+    StepType("partition", (), "pure", expression_steps.run_partition),
+    StepType("sort", (), "pure", expression_steps.run_sort),
+    StepType("unique", (), "pure", expression_steps.run_unique),
+    StepType("group_by", (), "pure", expression_steps.run_group_by),
+    StepType("flat_map", (), "pure", expression_steps.run_flat_map),
+    StepType("for_each", (), "wait", control.run_for_each, wait=control.wait_for_each),
+    StepType("while_loop", (), "wait", control.run_while_loop, wait=control.wait_while_loop),
+    StepType("retry", (), "pure", control.run_retry),
+    StepType("timeout", (), "pure", control.run_timeout),
+    StepType("try_catch", (), "pure", control.run_try_catch),
+    StepType("delay", (), "wait", control.run_delay, wait=control.wait_delay),
+    StepType("wait_signal", (), "wait", control.run_wait_signal, wait=control.wait_signal),
+    StepType("approval", (), "wait", approval.run_approval, wait=approval.wait_approval),
+    StepType("sub_workflow", (), "wait", control.run_sub_workflow, wait=control.wait_sub_workflow),
+    StepType("http", (), "read", http.run_http),
+    StepType("analytics", (), "read", analytics.run_analytics),
+    StepType("cache", (), "wait", control.run_cache, wait=control.wait_cache),
+    StepType("rate_limiter", (), "wait", control.run_rate_limiter, wait=control.wait_rate_limiter),
+    StepType("throttle", (), "wait", control.run_throttle, wait=control.wait_throttle),
+    StepType("parse", (), "pure", run_parse),
+    StepType("format", (), "pure", run_format),
+    StepType("set", (), "pure", control.run_set),
+    StepType("fail", (), "pure", control.run_fail),
+    StepType("log", (), "pure", control.run_log),
+)
+
+LEVEL2: Final[Mapping[str, StepType]] = MappingProxyType(
+    {step_type.name: with_templates(step_type, SHAPES[step_type.name]) for step_type in _NATIVE_TYPES}
+    | {name: with_templates(_adapt_level1_type(LEVEL1[name]), SHAPES[name]) for name in _SAME_AS_LEVEL1}
+)
+"""`task` is not in the table: which function it runs stands in its data (workflow/level2/plan.py)."""

@@ -1,0 +1,142 @@
+"""The step `approval`: what it asks when it begins to wait, and its result. The coordinator judges who answers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from node.language import codec
+from node.language.messages import ApprovalPrompt
+from node.language.steps.base import RunState, Services, Step, StepFailed, Suspend
+from node.language.v2.expressions.operators import scalar_text, to_plain_value
+from node.language.v2.shapes import duration_s, has_template
+from node.language.v2.steps import approval_forms
+from node.language.v2.steps.approval_decisions import (
+    CLAIMED_BY,
+    DECISIONS,
+    approver_chars_max,
+    approver_requirements_of,
+    approvers_max,
+    decision_problem,
+    has_too_few_approvers,
+    signal_name,
+)
+from node.language.v2.steps.approval_forms import (
+    CHOICE,
+    ApprovalSpec,
+    approval_spec_of,
+    decision_port_of,
+    form_values_of,
+    validate_response,
+)
+from node.language.v2.steps.control import timeout_s_of
+from node.language.values import Bytes, Value, json_form
+
+
+def wait_approval(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Suspend:
+    """For the signal of a decision, at most `timeout`. Approvers that are computed go along with the wait: who sends
+    the decision is known to the coordinator alone. So do those of a question, for its reminders."""
+    data, raw = step.data or {}, step.raw or {}
+    name = _text(signal_name(step.id, step.type, data))
+    prompt = _build_prompt(data)
+    approvers = data.get("approvers")
+    if not has_template(raw.get("approvers")) and not (prompt and approvers):
+        approvers = None
+    if approvers is not None:
+        _check_approvers(approvers)
+    needed = approver_requirements_of(data).needed
+    if has_too_few_approvers(data.get("approvers"), needed):
+        raise _invalid(f"needed is {needed}, and its approvers are fewer")
+    return Suspend("signal", duration_s=timeout_s_of(step, data), name=name, data=approvers, ask=prompt)
+
+
+def _check_approvers(approvers: Sequence[str]) -> None:
+    """Nobody could ever decide, or there is a mistake in what they are computed of."""
+    problem = None
+    if not approvers or not all(name.strip() for name in approvers):
+        problem = "are computed, and one of them is empty" if approvers else "are computed, and there is none"
+    elif len(approvers) > approvers_max:
+        problem = f"are {len(approvers)}, over {approvers_max}: name a group"
+    elif any(len(name) > approver_chars_max for name in approvers):
+        problem = f"have a name of more than {approver_chars_max} characters"
+    if problem is not None:
+        raise _invalid(f"approvers {problem}")
+
+
+def _build_prompt(data: Mapping[str, Any]) -> ApprovalPrompt | None:
+    """None: there is nothing to show, and nobody to tell."""
+    show, escalate = data.get("show") or {}, data.get("escalate")
+    if problem := approval_forms.show_problem(show):
+        raise _invalid(f"show {problem}")
+    if escalate is not None and (found := approval_forms.escalation_problem(escalate, is_filled=True)):
+        raise _invalid(" ".join(found))
+    title, text = _field_text(data, "title"), _field_text(data, "text")
+    if not (title or text or show or escalate or data.get("remind")):
+        return None
+    return ApprovalPrompt(
+        codec.encode(_single_line_title(title)) if title else None,
+        [codec.encode(text or None), *[codec.encode(to_plain_value(value)) for value in show.values()]],
+        tuple(show),
+        duration_s(data.get("remind")) or 0.0,
+        (duration_s(escalate["after"]) or 0.0) if escalate else 0.0,
+        tuple(escalate["to"]) if escalate else (),
+    )
+
+
+def _field_text(data: Mapping[str, Any], field: str) -> str:
+    value = data.get(field)
+    if type(value) is Bytes and scalar_text(value) is None:
+        raise _invalid(f"{field} is a file that is no text; put it into `show`")
+    return "" if value is None else _text(value)
+
+
+def _single_line_title(title: str) -> str:
+    limit = approval_forms.title_chars_max
+    line = " ".join(title[: 10 * limit].split())
+    return line if len(line) <= limit else line[: limit - 1] + "…"
+
+
+def _text(value: Value) -> str:
+    text = scalar_text(value)
+    return text if text is not None else json_form(value)
+
+
+def _invalid(text: str) -> StepFailed:
+    return StepFailed(f"approval.{text}", code="invalid_data", retryable=False)
+
+
+def run_approval(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """Who decided what, with the answers to its form; ports `approved` and `rejected` or its choices, and `timeout`.
+    `by` is of the coordinator, which knows the sender.
+
+    What decides nothing is refused before it gets here; a release that did not refuse it may have kept it: the step
+    waits on. Where several decide, those who had agreed are told at the end of the time, too.
+    """
+    received, spec = state.resumed, approval_spec_of(step.raw or {})
+    has_decision = received is not None and "payload" in received
+    decision = received["payload"] if has_decision else received or {}
+    if has_decision and not _is_valid_decision(spec, decision):
+        return wait_approval(step, inputs, state, services)
+    has_choices = spec is not None and spec.choices
+    result: dict[str, Value] = {
+        **({CHOICE: decision.get(CHOICE)} if has_choices else {"approved": decision.get("approved") is True}),
+        "by": decision.get("by"),
+        "comment": decision.get("comment"),
+        "value": inputs[0] if inputs else None,
+        "timed_out": not has_decision,
+        "path": decision_port_of(spec, decision) if has_decision else "timeout",
+    }
+    if spec is not None:
+        result |= form_values_of(spec, decision) if has_decision else dict.fromkeys(spec.form)
+    if approver_requirements_of(step.data or {}).needed > 1:
+        each = decision.get(DECISIONS, [])
+        result[DECISIONS] = each if spec is None else [one | form_values_of(spec, one) for one in each]
+    return {**result, CLAIMED_BY: decision[CLAIMED_BY]} if CLAIMED_BY in decision else result
+
+
+def _is_valid_decision(spec: ApprovalSpec | None, decision: Value) -> bool:
+    if spec is None:
+        return decision_problem(decision, is_checked=True) is None
+    # whether a big text is all blanks the coordinator could not see
+    unread = decision.keys() if type(decision) is dict else ()
+    return not validate_response(spec, decision, unread=unread, beside=("by", CLAIMED_BY, DECISIONS))

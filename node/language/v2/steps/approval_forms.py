@@ -1,0 +1,265 @@
+"""What an approval asks beyond yes or no: its form and its choices, what an answer to it is, and what it shows. Pure;
+runners and coordinators share it.
+
+Form and choices take no templates. So they can be read from the definition, and an answer that comes before its step
+waits is checked like any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from difflib import get_close_matches
+from typing import Any, Final, NamedTuple
+
+from node.language.definition import InputSpec, ValidationIssue
+from node.language.inputs import describe_mismatch, read_field
+from node.language.v2.shapes import DataField, StepShape, has_template, rendered_data_problem
+from node.language.v2.steps.approval_decisions import CLAIMED_BY, DECISIONS, approver_chars_max, approvers_max
+from node.language.values import Value, json_form
+
+form_fields_max: Final = 50
+shown_max: Final = 50
+"""Values of `show`."""
+choices_max: Final = 20
+name_chars_max: Final = 100
+"""Of a field, a choice, and a value that is shown."""
+title_chars_max: Final = 300
+"""A longer one is cut: lists have it."""
+REMIND_S_MIN: Final = 1.0
+
+KEYS: Final = ("title", "text", "show", "form", "choices", "link", "remind", "escalate")
+"""Fields of an approval that make it a question of its own."""
+REMIND: Final = "remind"
+"""The port behind which steps run while the question is open."""
+CHOICE: Final = "choice"
+_YES_NO: Final = ("approved", "rejected")
+_OTHER_PORTS: Final = ("timeout", REMIND)
+RESULT_METADATA_FIELDS: Final = frozenset({"by", "value", "timed_out", "path", "at", CLAIMED_BY, DECISIONS})
+"""What a result, or one of its `decisions`, has beside the answer."""
+_RESERVED: Final = RESULT_METADATA_FIELDS | {
+    "approved",
+    CHOICE,
+    "output_path",
+    "true_path",
+    "false_path",
+    "condition_met",
+}
+"""The last four would choose a port (graph.is_satisfied)."""
+_ESCALATION: Final = StepShape((DataField("after", "duration", True), DataField("to", "texts", True)))
+
+
+class FormField(NamedTuple):
+    """One question of a form. `required_when`: ports with which it has to be answered."""
+
+    spec: InputSpec
+    required_when: tuple[str, ...]
+    declared: Mapping[str, Any]  # as it stands in the workflow
+
+
+class ApprovalSpec(NamedTuple):
+    """What a definition says of an approval that has one of KEYS. `choices` (): yes or no. `link`: whoever has its
+    address may answer."""
+
+    form: Mapping[str, FormField]
+    choices: tuple[str, ...]
+    link: bool
+
+    @property
+    def has_form_or_choices(self) -> bool:
+        """Is its answer another than that of any approval?"""
+        return bool(self.form or self.choices)
+
+
+def approval_spec_of(data: Mapping[str, Any]) -> ApprovalSpec | None:
+    """Of the data of an approval that loads, as they stand in the workflow. None: a plain one."""
+    if all(data.get(key) is None for key in KEYS):
+        return None
+    form = {
+        name: FormField(
+            read_field(name, field, "", [], also=("required_when",)), _required_when(field), field
+        )
+        for name, field in (data.get("form") or {}).items()
+    }
+    return ApprovalSpec(form, tuple(data.get("choices") or ()), data.get("link") is True)
+
+
+def ports_of(data: Mapping[str, Any]) -> tuple[str, ...]:
+    """The named ports of an approval, whatever is wrong with its data."""
+    return (*_decision_ports(data), *_OTHER_PORTS)
+
+
+def _decision_ports(data: Mapping[str, Any]) -> tuple[str, ...]:
+    choices = data.get("choices")
+    named = [each for each in choices if type(each) is str] if isinstance(choices, list) else []
+    return tuple(named) or _YES_NO
+
+
+def _required_when(field: Any) -> tuple[Any, ...]:
+    given = field.get("required_when") if isinstance(field, dict) else None
+    return () if given is None else tuple(given) if isinstance(given, list) else (given,)
+
+
+# ---- at load ---------------------------------------------------------------------------------------------------
+
+
+def check_approval_data(data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """(place in its data, what is wrong) beyond the kinds of an approval's fields."""
+    if isinstance(data.get("choices"), list):
+        yield from _check_choices(data["choices"])
+    if isinstance(data.get("form"), dict):
+        yield from _check_form(data["form"], _decision_ports(data))
+    if isinstance(data.get("show"), dict) and (problem := show_problem(data["show"])):
+        yield "show", problem
+    if isinstance(data.get("escalate"), dict) and (found := escalation_problem(data["escalate"])):
+        yield found
+    if data.get("link") is True and _needs_identity(data):
+        text = "a link has no login, and with `needed` or `not_starter` it matters who decides; leave one of them out"
+        yield "link", text
+
+
+def _needs_identity(data: Mapping[str, Any]) -> bool:
+    needed = data.get("needed")
+    return (isinstance(needed, int | float) and needed > 1) or data.get("not_starter") is True
+
+
+def _check_choices(choices: list[Any]) -> Iterator[tuple[str, str]]:
+    if not 0 < len(choices) <= choices_max:
+        yield "choices", f"must be 1 to {choices_max}, not {len(choices)}"
+        return
+    for index, choice in enumerate(choices):
+        if type(choice) is not str:
+            continue
+        if not _is_name(choice):
+            yield f"choices[{index}]", f"must have 1 to {name_chars_max} printable characters"
+        elif choice in (*_OTHER_PORTS, "error"):
+            yield f"choices[{index}]", f"{choice!r} is a port of every approval; use another word"
+        elif choice in choices[:index]:
+            yield f"choices[{index}]", "is there twice"
+
+
+def _check_form(form: Mapping[str, Any], ports: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    if len(form) > form_fields_max:
+        yield "form", f"has {len(form)} fields (limit form_fields_max: {form_fields_max})"
+        return
+    for name, field in form.items():
+        if not _is_name(name):
+            yield "form", f"the name of a field must have 1 to {name_chars_max} printable characters"
+            continue
+        path = f"form.{name}"
+        if name in _RESERVED:
+            yield path, f"the result of an approval needs the name {name!r} for itself; use another one"
+        problems: list[ValidationIssue] = []
+        read_field(name, field, path, problems, also=("required_when",))
+        yield from [(problem.path, problem.message) for problem in problems]
+        if any(port not in ports for port in _required_when(field)):
+            yield f"{path}.required_when", f"must be one of {', '.join(ports)}, or an array of them"
+
+
+def _is_name(name: str) -> bool:
+    return 0 < len(name) <= name_chars_max and name.isprintable() and not name.isspace()
+
+
+def show_problem(show: Mapping[str, Any]) -> str | None:
+    """At load, and once more when a template has given all of it."""
+    if len(show) > shown_max:
+        return f"has {len(show)} values (limit shown_max: {shown_max}); put some into one object"
+    if not all(map(_is_name, show)):
+        return f"has a name that is not of 1 to {name_chars_max} printable characters"
+    return None
+
+
+def escalation_problem(given: Mapping[str, Any], *, is_filled: bool = False) -> tuple[str, str] | None:
+    """(place, what is wrong) of `escalate`. Templates are taken on trust until they are filled in."""
+    for name in given:
+        if name not in ("after", "to"):
+            return "escalate", f"has a field {name[:name_chars_max]!r}; it takes `after` and `to`"
+    for name in ("after", "to"):
+        if given.get(name) is None:
+            return f"escalate.{name}", 'is missing: write {"after": "48h", "to": ["group:leads"]}'
+        if is_filled or not has_template(given[name]):
+            problem = rendered_data_problem(_ESCALATION, {name: given[name]}) or _check_deputies(
+                name, given[name]
+            )
+            if problem is not None:
+                return f"escalate.{name}", problem.removeprefix(f"{name} ")
+    return None
+
+
+def _check_deputies(name: str, to: Any) -> str | None:
+    if name != "to" or (
+        0 < len(to) <= approvers_max and all(each.strip() and len(each) <= approver_chars_max for each in to)
+    ):
+        return None
+    return f"must be 1 to {approvers_max} names of 1 to {approver_chars_max} characters"
+
+
+# ---- answers ---------------------------------------------------------------------------------------------------
+
+
+def decision_port_of(spec: ApprovalSpec | None, response: Mapping[str, Value]) -> Value:
+    """The port that an answer takes."""
+    if spec is not None and spec.choices:
+        return response.get(CHOICE)
+    return "approved" if response.get("approved") is True else "rejected"
+
+
+def example_response(spec: ApprovalSpec) -> str:
+    """The least answer, for people."""
+    begin = f'{{"{CHOICE}": {json_form(spec.choices[0])}' if spec.choices else '{"approved": true'
+    port = spec.choices[0] if spec.choices else "approved"
+    required = [
+        name for name, field in spec.form.items() if _is_required(field, port) and field.spec.default is None
+    ]
+    return begin + "".join(f", {json_form(name)}: …" for name in required) + "}"
+
+
+def validate_response(
+    spec: ApprovalSpec, response: Value, *, unread: Collection[str] = (), beside: Collection[str] = ("by",)
+) -> list[ValidationIssue]:
+    """What is wrong with an answer, each by the name of its field; no text has a value of it.
+
+    `unread`: fields of which only the type is known, as they lie in the payload store. `beside`: what it may have that
+    is no part of it."""
+    if type(response) is not dict:
+        return [ValidationIssue("payload", "must be an object")]
+    found: list[ValidationIssue] = []
+    decision_field = CHOICE if spec.choices else "approved"
+    if spec.choices and response.get(CHOICE) not in spec.choices:
+        found.append(ValidationIssue(CHOICE, f"must be one of {', '.join(spec.choices)}"))
+    elif not spec.choices and type(response.get(decision_field)) is not bool:
+        found.append(ValidationIssue(decision_field, "must be true or false"))
+    port = None if found else decision_port_of(spec, response)
+    for name, field in spec.form.items():
+        if problem := _check_field(field, response.get(name), port, is_unread=name in unread):
+            found.append(ValidationIssue(name, problem))
+    known = [decision_field, *spec.form, "comment"]
+    for name in [name for name in response if name not in known and name not in beside][:10]:
+        shown = name[:name_chars_max]
+        suggestions = get_close_matches(shown, known, n=1)
+        found.append(
+            ValidationIssue(
+                shown, "is not asked" + (f"; did you mean {suggestions[0]!r}?" if suggestions else "")
+            )
+        )
+    return found
+
+
+def _check_field(field: FormField, value: Value, port: Value, *, is_unread: bool) -> str:
+    if value is None:
+        value = field.spec.default
+    is_blank = value is None or (type(value) is str and not value.strip() and not is_unread)
+    if is_blank and _is_required(field, port):
+        return "is required" if field.spec.required else f"is required for {port}"
+    return "" if value is None else describe_mismatch(field.spec, value)
+
+
+def _is_required(field: FormField, port: Value) -> bool:
+    return field.spec.required or port in field.required_when
+
+
+def form_values_of(spec: ApprovalSpec, response: Mapping[str, Value]) -> dict[str, Value]:
+    """Every field of the form: what was said, else its default, else null."""
+    return {
+        name: field.spec.default if response.get(name) is None else response[name]
+        for name, field in spec.form.items()
+    }

@@ -1,0 +1,266 @@
+"""The http step of level 2: any method, headers, query, body, expected statuses, named clients.
+
+The address rules and the request itself are the client's in Services; a write carries the task's idempotency key, so
+that a sink which knows the key has the effect once.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from node.language.steps import uris
+from node.language.steps.base import (
+    HttpFailed,
+    HttpRequest,
+    NamedClient,
+    RunState,
+    Services,
+    Settings,
+    Step,
+    StepFailed,
+)
+from node.language.steps.http_refusals import is_refusal
+from node.language.steps.retry_after import retry_after_s
+from node.language.steps.url_rules import (
+    UrlRefused,
+    allow_private_addresses,
+    check_url,
+    refusal_without_secrets,
+)
+from node.language.v2.expressions.operators import scalar_text
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope, secrets_of
+from node.language.v2.expressions.templates import compile_template
+from node.language.v2.shapes import duration_s
+from node.language.v2.steps.http_request_bodies import encode_request_body, encoded_fields
+from node.language.v2.steps.http_response_bodies import body_value, preview_body
+from node.language.values import Value
+
+READ_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
+METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS")
+RETRYABLE_STATUSES = frozenset({408, 425, 429, 500, 502, 503, 504})
+_HEADERS_MAX = 100
+_TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # what a name of a header may be
+_ABSOLUTE = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+_IGNORED_URL_CHARACTERS = re.compile(r"\A[\x00- ]+|[\t\r\n]+")
+"""What the URL standard does not count as part of an address: a value that was read from a file may end its line."""
+
+
+def method_of(data: Mapping[str, Any]) -> str:
+    """What a step asks with; a form is posted where it says nothing."""
+    has_form = data.get("form") is not None or data.get("multipart") is not None
+    return str(data.get("method") or ("POST" if has_form else "GET")).upper()
+
+
+async def run_http(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """The body of the answer (JSON as a value, else text or bytes), or with `response: full` status and headers too."""
+    data, settings = step.data or {}, services.settings
+    if not settings.allow_http:
+        raise StepFailed(
+            "HTTP requests are not allowed on this node; start it with --allow-http",
+            code="http_not_allowed",
+            retryable=False,
+        )
+    if services.http is None:
+        raise StepFailed("this process has no HTTP client", code="no_http_client", retryable=False)
+    if (client := data.get("client")) is None:
+        request = _build_request(data, state, settings, None)
+    elif (named := await _connection(step, client, services)) is not None:
+        request = replace(
+            _build_request(data, state, allow_private_addresses(settings), named), connection=client
+        )
+    else:
+        named = _named_client(client, await _with_client_secrets(step, client, services))
+        request = _build_request(data, state, settings, named)
+    try:
+        response = await services.http(request)
+    except HttpFailed as error:
+        raise StepFailed(
+            error.text, code=error.code or "http_failed", retryable=error.retryable, in_doubt=error.in_doubt
+        ) from error
+    if not _is_expected_status(data.get("expected_statuses"), response.status):
+        is_retryable = response.status in RETRYABLE_STATUSES
+        raise StepFailed(
+            f"{request.method} {uris.redact_url(request.url, strict=True)} "
+            f"answered {response.status}: {preview_body(response)}"
+            + _slash_hint(step, request.url, response.status),
+            code="http_status",
+            retryable=is_retryable,
+            retry_after_s=retry_after_s(response.headers, services.now) if is_retryable else 0,
+            in_doubt=not is_refusal(response),
+        )
+    try:
+        body = body_value(response)
+    except ValueError as error:
+        text = (
+            f"{request.method} {uris.redact_url(response.url or request.url, strict=True)} "
+            f"answered {response.status} with "
+            f"what it calls JSON and is none ({error}): {preview_body(response)}"
+        )
+        raise StepFailed(text, code="http_bad_json") from None
+    if data.get("response") != "full":
+        return body
+    status, headers = float(response.status), dict(response.headers)
+    return {"status": status, "headers": headers, "body": body, "cookies": list(response.cookies)}
+
+
+def _slash_hint(step: Step, url: str, status: int) -> str:
+    """For who has put several parts of a path into one template."""
+    template = str((step.raw or {}).get("url"))
+    if (
+        status not in (400, 404)
+        or "{{" not in template
+        or "%2F" in template
+        or "%2F" not in uris.split(url).path
+    ):
+        return ""
+    return (
+        " (a / in a value of the path was sent as %2F, as it is one part of it; "
+        'several parts are an array: {{ split(VALUE, "/") }})'
+    )
+
+
+def _build_request(
+    data: Mapping[str, Any], state: RunState, settings: Settings, named: NamedClient | None
+) -> HttpRequest:
+    method = method_of(data)
+    url = request_url_of(data, named)
+    try:
+        check_url(url, settings)
+    except UrlRefused as error:
+        problem = refusal_without_secrets(error, url)
+        raise StepFailed(f"URL validation failed: {problem}", code="url_refused", retryable=False) from None
+    headers = (
+        checked_headers(named.headers) | checked_headers(data.get("headers"))
+        if named
+        else checked_headers(data.get("headers"))
+    )
+    body: bytes | None = None
+    encoded = encode_request_body(data, headers.get("content-type", ""))
+    if encoded is not None:
+        body, headers["content-type"] = encoded
+    if method not in READ_METHODS and state.idempotency_key:
+        headers.setdefault("idempotency-key", state.idempotency_key)
+    timeout_s = (
+        duration_s(data["timeout"]) if data.get("timeout") is not None else settings.http_timeout_ns / 1e9
+    )
+    if timeout_s is None or timeout_s <= 0:
+        raise StepFailed("http.timeout must be a duration over 0", code="invalid_data", retryable=False)
+    return HttpRequest(
+        method,
+        url,
+        settings,
+        headers,
+        body,
+        timeout_s,
+        settings.max_http_redirects,
+        settings.max_response_size,
+        strict=True,
+    )
+
+
+async def _connection(step: Step, client: Any, services: Services) -> NamedClient | None:
+    """The tenant's, where the step names one by fixed text that the node's file has not."""
+    if (
+        services.ask_client is None
+        or client in services.http_clients
+        or client != (step.raw or {}).get("client")
+    ):
+        return None
+    return await services.ask_client(step.id, client)
+
+
+async def _with_client_secrets(step: Step, client: Any, services: Services) -> Services:
+    """Of a client that is chosen as the step runs only its own are asked for, whatever other steps have read."""
+    if services.ask_secret is None or client not in services.http_clients:
+        return services
+    if client == (step.raw or {}).get("client"):
+        return replace(services, secrets=secrets_of(step.id, services.secrets or {}))
+    secrets = {}
+    for name in sorted(client_secrets(client, services.http_clients)):
+        if (value := await services.ask_secret(step.id, name)) is not None:
+            secrets[name] = value
+    return replace(services, secrets=secrets)
+
+
+def _named_client(name: Any, services: Services) -> NamedClient:
+    found = services.http_clients.get(name)
+    if found is None:
+        known = ", ".join(sorted(services.http_clients)) or "none; start it with --http-clients FILE"
+        text = f"this node has no HTTP client {str(name)[:80]!r} (it has {known})"
+        if services.ask_client is not None:
+            text += "; `thaiyyal-node connections set NAME --type http` makes one, to be named by fixed text"
+        raise StepFailed(text, code="http_client_unknown", retryable=False)
+    template = compile_template(dict(found.headers))
+    if template is None:
+        return found
+    try:
+        headers = template.fill(ExpressionScope({}, secrets=services.secrets))
+    except ExpressionError as error:
+        text = f"http client {str(name)[:80]!r}: {error.reason}"
+        raise StepFailed(text, code="expression", retryable=False) from None
+    return NamedClient(found.base_url, headers)
+
+
+def client_secrets(name: Any, clients: Mapping[str, NamedClient]) -> frozenset[str]:
+    """The secrets that the headers of a named client read; of all, when only the running step knows its name."""
+    if type(name) is not str:
+        return frozenset()
+    chosen = clients.values() if "{{" in name else [clients[name]] if name in clients else []
+    templates = [compile_template(dict(client.headers)) for client in chosen]
+    found = [expression.secrets for template in templates if template for expression in template.expressions]
+    return frozenset().union(*found)
+
+
+def request_url_of(data: Mapping[str, Any], named: NamedClient | None) -> str:
+    """The address asked for, as it is written but for dots that lead up. Under a named client it stays below the base
+    URL, whose host gets the client's headers."""
+    url = _IGNORED_URL_CHARACTERS.sub("", str(data["url"]))
+    url = uris.resolve(url, url) if named is None else _resolve_under_base_url(named, url)
+    query = encoded_fields("http.query", data.get("query") or {})
+    return uris.with_query(url, query) if query else url
+
+
+def _resolve_under_base_url(named: NamedClient, url: str) -> str:
+    base, path = named.base_url.rstrip("/") + "/", url.removeprefix("/")
+    if path[:1] not in ("", "/", "?", "#") and not _ABSOLUTE.match(path):
+        path = f"./{path}"  # else `orders:batch` would have the scheme `orders`
+    url = uris.resolve(base, path)
+    if not url.startswith(base) or uris.has_path_traversal(uris.split(url).path):
+        refusal = "http.url leaves the base URL of its client; give a path below it, without .."
+        raise StepFailed(refusal, code="url_refused", retryable=False)
+    return url
+
+
+def checked_headers(given: Any) -> dict[str, str]:
+    """With their names in lower case. Raises StepFailed."""
+    headers: dict[str, str] = {}
+    for name, value in (given or {}).items():
+        text = scalar_text(value)
+        if (
+            text is None
+            or any(ord(char) < 32 or ord(char) == 127 for char in text)
+            or not _TOKEN.fullmatch(name)
+        ):
+            raise StepFailed(
+                f"http.headers.{name[:40]!r} is not a header: a text of one line",
+                code="invalid_data",
+                retryable=False,
+            )
+        headers[name.lower()] = text
+    if len(headers) > _HEADERS_MAX:
+        raise StepFailed(f"more than {_HEADERS_MAX} headers", code="invalid_data", retryable=False)
+    return headers
+
+
+def _is_expected_status(given: Any, status: int) -> bool:
+    """`[200, "4xx"]`; without it any 2xx."""
+    if given is None:
+        return 200 <= status < 300
+    for item in given if isinstance(given, list) else [given]:
+        text = (scalar_text(item) or "").lower()
+        if text == str(status) or (len(text) == 3 and text[1:] == "xx" and text[0] == str(status)[0]):
+            return True
+    return False

@@ -1,0 +1,111 @@
+"""What the body of an answer says: the value of its JSON, text in its charset, or the bytes of a file."""
+
+from __future__ import annotations
+
+import re
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+from node.language.charsets import MULTI_BYTE_CODECS, codec_for_charset
+from node.language.steps.base import HttpResponse
+from node.language.steps.json_text import decode_whole
+from node.language.values import Bytes, Value
+
+PREVIEW_CHARS: Final = 200
+"""Of an answer, in error texts."""
+_NAME_CHARS_MAX: Final = 255
+_PARAMETER: Final = re.compile(r';\s*([^=;\s]+)\s*=\s*("(?:[^"\\]|\\.)*"|[^;]*)')
+_IS_FILE: Final = re.compile(
+    r"(?:image|audio|video|font)/(?!.*(?:xml|mpegurl)$)|application/(?:pdf|zip|gzip)$"
+)
+"""Bytes, even where each of them is a letter. What is neither this nor text by its type is text if it reads as such."""
+_IS_TEXT: Final = re.compile(r"text/|.*[/+](?:json|xml|javascript|yaml|csv|x-www-form-urlencoded)$")
+_VALID_NON_ASCII: Final = re.compile(r"[^\x00-\x7f\ufffd]")
+_CONTROL_BYTE: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
+
+
+def body_value(response: HttpResponse) -> Value:
+    """JSON as a value, text as text, anything else as bytes; None without a body, which a file may have that is empty.
+    Raises ValueError for JSON that is none."""
+    kind = media_type(response.headers.get("content-type", ""))
+    if not response.body and (
+        response.status != 200 or response.method == "HEAD" or not _IS_FILE.match(kind)
+    ):
+        return None
+    value = _text_or_bytes(response)
+    if kind != "application/json" and not kind.endswith("+json"):
+        return value
+    if isinstance(value, Bytes):
+        raise ValueError("it is no text")
+    try:
+        # a byte-order mark, which RFC 8259 lets readers pass over
+        return decode_whole(value.removeprefix("\ufeff"))
+    except RecursionError as error:
+        raise ValueError(str(error)) from None
+
+
+def preview_body(response: HttpResponse) -> str:
+    """Of the body, for people."""
+    value = _text_or_bytes(response)
+    if isinstance(value, Bytes):
+        return f"{len(value.data)} bytes{f' of {value.type}' if value.type else ''}"
+    return value[:PREVIEW_CHARS]
+
+
+def media_type(content_type: str) -> str:
+    """`text/html` of `Text/HTML; charset=utf-8`; of several lines the first counts."""
+    return re.split("[;,]", content_type)[0].strip().lower()
+
+
+def _text_or_bytes(response: HttpResponse) -> str | Bytes:
+    """UTF-8 is what texts are without a charset, and what many are that name a default of their server: text in a
+    charset of one byte for each letter is no UTF-8 by accident."""
+    body, content_type = response.body, response.headers.get("content-type", "")
+    kind, codec = media_type(content_type), charset(content_type)
+    if not _IS_FILE.match(kind):
+        if body.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) and not codec:
+            codec = "utf_16"
+        if codec in MULTI_BYTE_CODECS:
+            return body.decode(codec, "replace")
+        try:
+            return body.decode()
+        except UnicodeDecodeError:
+            may_be_text = _CONTROL_BYTE.search(body) is None
+            if codec and (may_be_text or _IS_TEXT.match(kind)):
+                return body.decode(codec, "replace")
+            if may_be_text and _IS_TEXT.match(kind):
+                return _without_charset(body)
+    return Bytes(body, kind or None, _file_name(response.headers.get("content-disposition", "")))
+
+
+def _without_charset(body: bytes) -> str:
+    """Text that is no UTF-8: a damaged one if it has letters of it, else Windows-1252, as browsers read it."""
+    text = body.decode("utf-8", "replace")
+    return text if _VALID_NON_ASCII.search(text) else body.decode("cp1252", "replace")
+
+
+def _file_name(disposition: str) -> str | None:
+    """The name that an answer gives its file (RFC 6266), without the folders that it may name; None: it gives none."""
+    found = {
+        name.lower(): _unquoted(value) for name, value in reversed(_PARAMETER.findall(f";{disposition}"))
+    }
+    name = found.get("filename", "")
+    encoded = re.fullmatch(r"(?i)(utf-8|iso-8859-1)'[^']*'(.*)", found.get("filename*", ""))
+    if encoded:
+        name = unquote_to_bytes(encoded[2]).decode(encoded[1], "replace")
+    name = "".join(char for char in re.split(r"[/\\]", name)[-1] if char.isprintable()).strip()
+    return name[-_NAME_CHARS_MAX:] if name.strip(".") else None
+
+
+def charset(content_type: str) -> str:
+    """The codec of `charset`, as a token, quoted, or in the single quotes that some write; "" for what is none."""
+    for name, value in _PARAMETER.findall(content_type):
+        if name.lower() == "charset":
+            return codec_for_charset(re.sub(r"\\(.)", r"\1", value).strip(" \t\"'"))
+    return ""
+
+
+def _unquoted(value: str) -> str:
+    value = value.strip()
+    return re.sub(r"\\(.)", r"\1", value[1:-1]) if value[:1] == '"' and len(value) > 1 else value

@@ -1,0 +1,106 @@
+"""Functions of level 1 that level 2 runs on other terms: what level 1 passes over in silence is an error here, or done.
+
+They get the data of level 1 (workflow/level2/types.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from node.language.datetimes import is_date_time
+from node.language.steps.arithmetic import Arithmetic
+from node.language.steps.array_shapes import run_range, run_zip
+from node.language.steps.base import RunFunction, RunState, Services, Step, StepFailed
+from node.language.steps.operations import run_operation
+from node.language.steps.schema import run_schema_validator_level2
+from node.language.steps.state import run_accumulator, run_context_constant, run_context_variable, run_counter
+from node.language.v2.expressions import operators
+from node.language.v2.expressions.operators import kind_name
+from node.language.v2.expressions.scope import ExpressionError
+from node.language.v2.steps.expression_steps import array_of
+from node.language.values import Value
+
+
+def _with_data(step: Step, **fields: Any) -> Step:
+    return Step(step.id, step.type, {**(step.data or {}), **fields}, step.raw, step.policy, step.index)
+
+
+def run_range_of_numbers(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """A bound that is no number would count as 0 or 10. Long numbers are counted from 0."""
+    start, end = (step.data or {})["start"], (step.data or {})["end"]
+    for name, value in (("start", start), ("end", end)):
+        if value is not None and type(value) is not float and type(value) is not int:
+            text = f"range.{name} must be a number, got {kind_name(value)}"
+            raise StepFailed(text, code="wrong_type", retryable=False)
+    if int not in (type(start), type(end)) or None in (start, end):
+        return run_range(step, inputs, state, services)
+    counted = run_range(
+        _with_data(step, start=0.0, end=operators.subtract(end, start)), inputs, state, services
+    )
+    return {
+        **counted,
+        "range": [operators.add(start, at) for at in counted["range"]],
+        "start": start,
+        "end": end,
+    }
+
+
+_EXACT: Final = Arithmetic(
+    frozenset({float, int}), operators.add, operators.subtract, operators.multiply, operators.divide
+)
+
+
+def _with_exact_arithmetic(run: Callable[..., Value]) -> RunFunction:
+    """With whole numbers of any length."""
+
+    def run_exact(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        try:
+            return run(step, inputs, state, services, _EXACT)
+        except ExpressionError as error:
+            raise StepFailed(f"{step.type}: {error.reason}", retryable=False) from None
+
+    return run_exact
+
+
+def run_zip_of_arrays(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+    """What is in `arrays` may be the result of an array step; what is no array would be left out. Null is none."""
+    given = (step.data or {})["arrays"]
+    if given is None:
+        return run_zip(step, inputs, state, services)
+    if not isinstance(given, list):
+        text = f"zip.arrays must be an array of arrays, got {kind_name(given)}"
+        raise StepFailed(text, code="wrong_type", retryable=False)
+    arrays = [array_of(step, [item]) for item in given if item is not None]
+    return run_zip(_with_data(step, arrays=arrays), inputs, state, services)
+
+
+def _with_values_of_level2(run: RunFunction) -> RunFunction:
+    """A `time_string` may have `t`, `z` and leap seconds, and a `number` many digits: they stay what they are."""
+
+    def run_context(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        values = [_converted(entry) for entry in (step.data or {})["context_values"] or ()]
+        return run(_with_data(step, context_values=values), inputs, state, services)
+
+    return run_context
+
+
+def _converted(entry: Mapping[str, Any]) -> Mapping[str, Any]:
+    kind, value = entry.get("type"), entry.get("value")
+    if (kind == "time_string" and type(value) is str and is_date_time(value)) or (
+        kind == "number" and type(value) is int
+    ):
+        return {**entry, "type": None}
+    return entry
+
+
+VARIANTS: Final[Mapping[str, RunFunction]] = {
+    "range": run_range_of_numbers,
+    "zip": run_zip_of_arrays,
+    "operation": _with_exact_arithmetic(run_operation),
+    "accumulator": _with_exact_arithmetic(run_accumulator),
+    "counter": _with_exact_arithmetic(run_counter),
+    "schema_validator": run_schema_validator_level2,
+    "context_variable": _with_values_of_level2(run_context_variable),
+    "context_constant": _with_values_of_level2(run_context_constant),
+}

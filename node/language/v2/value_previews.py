@@ -1,0 +1,59 @@
+"""The beginning of a value, for texts that say which one is meant: the item of a loop, the element of an array.
+
+Replicas compute it while they apply the log: another text for the same value is another rule of `apply`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from json import dumps
+from typing import Final
+
+from node.language.v2.expressions.operators import kind_name, scalar_text, to_plain_value
+from node.language.values import Bytes, Value
+
+CHARS_MAX: Final = 80
+
+
+def preview_value(value: Value) -> str:
+    """As JSON in one line, cut behind CHARS_MAX."""
+    text = ""
+    for piece in _pieces(value if isinstance(value, (dict, list)) else to_plain_value(value)):
+        text += piece
+        if len(text) > CHARS_MAX:
+            text = text[:CHARS_MAX].rstrip("\\")
+            is_open = text.replace('\\"', "").count('"') % 2
+            return f'{text}…"' if is_open else f"{text}…"
+    return text
+
+
+def describe_element(at: int, item: Value) -> str:
+    """For error texts; what is between the ticks does not count where errors are compared (node/coordinator)."""
+    return f"element {at}, `{preview_value(item).replace('`', ' ')}`"
+
+
+def _pieces(value: Value) -> Iterator[str]:
+    if isinstance(value, dict):
+        separator = "{"
+        for key, inner in value.items():
+            yield f"{separator}{_quoted(key)}: "
+            yield from _pieces(inner)
+            separator = ", "
+        yield "}" if value else "{}"
+    elif isinstance(value, list):
+        separator = "["
+        for inner in value:
+            yield separator
+            yield from _pieces(inner)
+            separator = ", "
+        yield "]" if value else "[]"
+    elif type(value) is str:
+        yield _quoted(value)
+    elif type(value) is Bytes:
+        yield f"file {_quoted(value.name)}" if value.name else f"{len(value.data)} bytes"
+    else:
+        yield scalar_text(value) or kind_name(value)
+
+
+def _quoted(text: str) -> str:
+    return dumps(text[:CHARS_MAX], ensure_ascii=False)

@@ -1,0 +1,127 @@
+"""Gossip's requests and answers over the cluster port: POST /cluster/gossip, connections kept."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+import aiohttp
+from aiohttp import web
+
+from gossip.errors import StreamFailed
+from gossip.messages import Address
+from gossip.stream import FRAME_BYTES_MAX, Respond
+from node.errors import Unavailable
+from node.identity.tls_contexts import explain_tls_error, is_another_cluster
+from node.peers.hello import removed_text
+from node.peers.mesh import Mesh
+from node.peers.port_client import PeerRequestRefused
+
+log = logging.getLogger(__name__)
+
+GOSSIP_PATH = "/cluster/gossip"
+_FOREIGN_MAX: Final = 1_000
+"""Addresses of other clusters that are told of, each once; seeds are few."""
+
+
+class MeshStreams:
+    """`gossip.stream.Streams`. Make it before the mesh listens. With TLS only nodes with a certificate of the cluster
+    are answered."""
+
+    def __init__(self, mesh: Mesh) -> None:
+        self._mesh = mesh
+        self._respond: Respond | None = None
+        self._bound_here = False
+        self._foreign: set[str] = set()
+        self._silent: set[str] = set()
+        self._has_met = False  # another member, since the start
+        self.refused = 0
+        mesh.add_route("POST", GOSSIP_PATH, self._serve_one)
+
+    async def serve(self, host: str, port: int, respond: Respond) -> int:
+        """Makes the mesh listen, or joins it if it does."""
+        if self._mesh.port is None:
+            await self._mesh.listen(host, port)
+            self._bound_here = True
+        elif port not in (0, self._mesh.port):
+            raise OSError(f"the mesh listens on port {self._mesh.port}, gossip wants {port}")
+        self._respond = respond
+        bound = self._mesh.port
+        assert bound is not None
+        return bound
+
+    async def ask(self, address: Address, request: bytes) -> bytes:
+        endpoint = str(address)
+        try:
+            try:
+                response = await self._request(endpoint, request)
+            except aiohttp.ClientConnectorError:
+                raise
+            except (aiohttp.ServerDisconnectedError, aiohttp.ClientOSError):
+                # A kept connection that was closed meanwhile, or whose host has restarted; asking twice is harmless.
+                response = await self._request(endpoint, request)
+            self._foreign.discard(endpoint)
+            self._silent.discard(endpoint)
+            self._has_met = True
+            return response
+        except (OSError, aiohttp.ClientError, Unavailable) as error:
+            explained = explain_tls_error(error, endpoint)
+            if explained is not None and is_another_cluster(error):
+                self._silent.discard(endpoint)
+                self._log_foreign(endpoint, explained)
+            elif len(self._silent) < _FOREIGN_MAX:
+                self._silent.add(endpoint)
+            if isinstance(error, PeerRequestRefused) and error.response_text == removed_text(
+                self._mesh.node_id
+            ):
+                explained = f"the node at {endpoint} says that this node was removed from the cluster"
+                self._mesh.record_refusal(endpoint, "removed", explained)
+            reason = error.os_error.strerror if isinstance(error, aiohttp.ClientConnectorError) else error
+            raise StreamFailed(explained or f"no answer from {address}: {reason}") from error
+
+    def foreign(self) -> list[str]:
+        """Where another cluster answers, when it does so wherever this node has asked; else []. Who has met a member of
+        its own has lost sight of it at worst, whatever is at addresses of earlier."""
+        return [] if self._silent or self._has_met else sorted(self._foreign)
+
+    def _log_foreign(self, address: str, explained: str) -> None:
+        """Once for each address: that does not pass by itself."""
+        if address in self._foreign or len(self._foreign) >= _FOREIGN_MAX:
+            return
+        self._foreign.add(address)
+        log.error(
+            "%s; this node will not find it",
+            explained,
+            extra={
+                "event": "gossip.another_cluster",
+                "address": address,
+                "what_to_do": "This node's data directory keeps it in the cluster that it is of. If the other one is "
+                "where it should be (the cluster was recovered or restored meanwhile), stop it, and start it with an "
+                "empty --data-dir, --join and a new token; what only the old directory holds is not in that cluster.",
+            },
+        )
+
+    async def _request(self, address: str, request: bytes) -> bytes:
+        return await self._mesh.client.post(address, GOSSIP_PATH, request, answer_bytes_max=FRAME_BYTES_MAX)
+
+    async def close(self) -> None:
+        """Answer no more. A mesh that listens because of us takes no more connections; its links stay."""
+        self._respond = None
+        if self._bound_here:
+            self._bound_here = False
+            await self._mesh.stop_listening()
+
+    async def _serve_one(self, request: web.Request) -> web.Response:
+        caller = self._mesh.caller_id(request)
+        respond = self._respond
+        if (self._mesh.tls and caller is None) or respond is None:
+            self.refused += 1
+            raise web.HTTPForbidden(text="gossip is for members")
+        body = await request.read()
+        self._mesh.caller_id(request)  # who holds back a body may be removed meanwhile, or its CA replaced
+        response = respond(body)
+        if response is None:
+            self.refused += 1
+            raise web.HTTPForbidden(text="this is not a member's request")
+        self._has_met = self._has_met or caller != self._mesh.node_id
+        return web.Response(body=response, content_type="application/octet-stream")

@@ -1,0 +1,107 @@
+"""Messages on a link: one byte of kind, then the body. Pure byte work.
+
+    hello, welcome, refusal   the first message each way (hello.py), msgpack
+    frames                    msgpack array of byte strings: what was sent in one turn, in order
+    piece, last piece         of a frame too long for one message
+    ping, pong                eight bytes that come back as they were
+    bye                       msgpack string: why the sender closes the link
+
+Other kinds belong to newer versions: counted and ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+HELLO: Final = 1
+WELCOME: Final = 2
+REFUSAL: Final = 3
+FRAMES: Final = 4
+PIECE: Final = 5
+LAST_PIECE: Final = 6
+PING: Final = 7
+PONG: Final = 8
+BYE: Final = 9
+
+BATCH_FRAMES_MAX: Final = 4096
+"""Frames in one message: a message of empty frames must end somewhere."""
+PING_BYTES: Final = 8
+BYE_BYTES_MAX: Final = 1024
+MESSAGE_OVERHEAD_BYTES: Final = 64 * 1024
+"""A message of `message_bytes_max` bytes of frames is at most this much longer: kind, array and five bytes a frame."""
+
+_encoder: Final = msgspec.msgpack.Encoder()
+_frames_decoder: Final = msgspec.msgpack.Decoder(list[bytes])
+_text_decoder: Final = msgspec.msgpack.Decoder(str)
+
+
+class MalformedPeerMessage(Exception):
+    """The other side sent what cannot be read; nothing after it can be trusted."""
+
+
+def encode_frames(frames: Sequence[bytes]) -> bytearray:
+    message = bytearray(1)
+    message[0] = FRAMES
+    _encoder.encode_into(frames, message, 1)
+    return message
+
+
+def decode_frames(message: bytes) -> list[bytes]:
+    """Raises Garbage."""
+    try:
+        return _frames_decoder.decode(memoryview(message)[1:])
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise MalformedPeerMessage(f"frames that cannot be read: {error}") from error
+
+
+def encode_piece(piece: memoryview, *, last: bool) -> bytes:
+    return b"".join((b"\x06" if last else b"\x05", piece))
+
+
+def encode_struct(kind: int, value: msgspec.Struct) -> bytes:
+    return bytes((kind,)) + _encoder.encode(value)
+
+
+def encode_ping(sequence: int) -> bytes:
+    return bytes((PING,)) + sequence.to_bytes(PING_BYTES, "big")
+
+
+def encode_pong(ping: bytes) -> bytes:
+    return bytes((PONG,)) + ping[1 : 1 + PING_BYTES]
+
+
+def encode_bye(reason: str) -> bytes:
+    return bytes((BYE,)) + _encoder.encode(reason[: BYE_BYTES_MAX // 4])
+
+
+def decode_bye(message: bytes) -> str:
+    """The reason; a text that says so when it cannot be read."""
+    try:
+        return _text_decoder.decode(message[1 : 1 + BYE_BYTES_MAX])
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return "no reason given"
+
+
+class FrameAssembler:
+    """Puts long frames together again, up to a bound."""
+
+    def __init__(self, frame_bytes_max: int) -> None:
+        self._frame_bytes_max = frame_bytes_max
+        self._pieces: list[bytes] = []
+        self._bytes = 0
+
+    def add(self, message: bytes) -> bytes | None:
+        """The frame, once its last piece is here. Raises Garbage when it grows over the bound."""
+        self._bytes += len(message) - 1
+        if self._bytes > self._frame_bytes_max:
+            raise MalformedPeerMessage(f"a frame of more than {self._frame_bytes_max} bytes")
+        self._pieces.append(message)
+        if message[0] != LAST_PIECE:
+            return None
+        frame = b"".join(memoryview(piece)[1:] for piece in self._pieces)
+        self._pieces.clear()
+        self._bytes = 0
+        return frame

@@ -1,0 +1,349 @@
+"""Who this node is: read from its data directory, or settled at its first start by founding or joining a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import os
+import secrets
+import socket
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any, Final
+
+from gossip.dual_stack import bind_dual_stack, close_all, is_dual_stack_wildcard
+from node.errors import ThaiyyalError
+from node.features import schema
+from node.identity.authority import CertificateAuthority, fingerprint, hosts_of, make_key_and_csr
+from node.identity.external_pki import ExternalPkiInvalid
+from node.identity.identity import NodeIdentity, bootstrap_cluster, load_ca_key, load_identity, store_identity
+from node.identity.join_client import join_cluster
+from node.identity.join_messages import PROTOCOL, WITNESS_PROTOCOL, JoinRequest
+from node.identity.join_tokens import parse
+from node.process.settings import ClusterSettings, NodeSettings
+from node.site_file import load_site, resolve_site, save_site
+from node.sites import NO_SITE
+from raft.recovery import load_or_create_node_id as name_of
+
+log = logging.getLogger(__name__)
+
+FOUNDING: Final = "founding"
+HAS_LOG: Final = Path("security", "has_log")
+"""Beside the identity, which is what would give a vote to an empty log."""
+_PORT_TRIES: Final = 16
+_API_KINDS: Final = (socket.SOCK_STREAM,)
+_CLUSTER_KINDS: Final = (socket.SOCK_STREAM, socket.SOCK_DGRAM)
+
+
+class CannotJoin(ThaiyyalError):
+    """The first start as a member is not possible as it was asked for."""
+
+    code = "cannot_join"
+    definite = True
+
+
+class CannotListen(ThaiyyalError):
+    """A port or an address that the node was told to listen on is not to be had."""
+
+    code = "cannot_listen"
+    definite = True
+
+
+class ListenSettingsInvalid(CannotListen):
+    """Not as it was told to: only other settings help."""
+
+
+class NodeCertificateExpired(ThaiyyalError):
+    """The node was away for longer than its certificate lived, and nobody here can sign another one."""
+
+    code = "certificate_ended"
+    definite = True
+
+
+class LogLost(ThaiyyalError):
+    """The identity is that of a node with a log, and the log is not there."""
+
+    code = "log_lost"
+    definite = True
+
+
+def node_name(data_dir: Path) -> str:
+    """The id of this data directory for all time; made at the first call, durable before it is returned."""
+    log_directory = data_dir / "raft"
+    if (log_directory / "node_id").exists():
+        return name_of(log_directory, None)
+    return name_of(data_dir, None if (data_dir / "node_id").exists() else secrets.token_hex(8))
+
+
+def with_stored_site(settings: NodeSettings) -> NodeSettings:
+    """With the region that the data directory remembers. Blocks; raises SiteRefused, SiteDamaged."""
+    site = resolve_site(settings.data_dir, settings.cluster.site)
+    if site == settings.cluster.site:
+        return settings
+    return replace(settings, cluster=replace(settings.cluster, site=site))
+
+
+async def remember_first_region(settings: NodeSettings, welcome: asyncio.Event) -> None:
+    """Of a member that had none: only once the cluster has taken it, so that one which is refused can be corrected.
+    Never returns."""
+    directory = settings.data_dir
+    if await asyncio.to_thread(load_site, directory) == NO_SITE:
+        await welcome.wait()
+        try:
+            await asyncio.to_thread(save_site, directory, settings.cluster.site)
+        except OSError as error:
+            log.warning(
+                "the region cannot be written down: give --region at the next start, too",
+                extra={"event": "node.region_not_kept", "reason": error.strerror or str(error)},
+            )
+    await asyncio.Event().wait()
+
+
+async def establish_identity(settings: NodeSettings, *, address: str) -> NodeIdentity:
+    """The identity of this node. Its first start founds a cluster, or joins one through `settings.cluster.join`.
+
+    `address`: where others reach its cluster port. Raises IdentityDamaged, LogLost, JoinRefused, TokenInvalid,
+    CannotJoin.
+    """
+    directory, cluster = settings.data_dir, settings.cluster
+    known = await asyncio.to_thread(load_identity, directory)
+    if known is not None:
+        _warn_if_foreign_token(known, cluster)
+        if cluster.role == "voter":
+            await asyncio.to_thread(_check_log, directory, known.node_id)
+        if cluster.own_pki is not None and not known.is_external:
+            raise ExternalPkiInvalid(
+                f"the cluster of node {known.node_id} has a CA of its own; --tls-cert, --tls-key and --tls-ca are for "
+                "clusters that were founded with them. Start it without"
+            )
+        if cluster.own_pki is not None:
+            known = await asyncio.to_thread(cluster.own_pki.applied_to, known)
+            await asyncio.to_thread(store_identity, directory, known)
+        if cluster.insecure or known.is_external:
+            return known
+        days = cluster.certificate_life_s / 86400
+        return await asyncio.to_thread(renew_if_expired, directory, known, days, now=datetime.now(UTC))
+    if cluster.role == "worker" and not cluster.join:
+        raise CannotJoin(
+            "a worker holds no log and cannot be alone: name a node of the cluster with --join HOST:PORT"
+        )
+    if cluster.site.is_witness and not cluster.join:
+        raise CannotJoin(
+            "a witness does not lead, so it founds no cluster: name a node of one with --join HOST:PORT"
+        )
+    node_id = await asyncio.to_thread(node_name, directory)
+    if not cluster.join:
+        await asyncio.to_thread(save_site, directory, cluster.site)
+        await asyncio.to_thread(_write_durably, directory / FOUNDING)
+        days = cluster.certificate_life_s / 86400
+        certified = cluster.own_pki.applied_to if cluster.own_pki is not None else None
+        return await asyncio.to_thread(
+            bootstrap_cluster,
+            directory,
+            node_id=node_id,
+            days=days,
+            certified=certified,
+            hosts=hosts_of(address),
+        )
+    if (directory / "raft" / "journal").exists():
+        raise CannotJoin(
+            f"the data directory {directory} was a cluster of its own, and what it holds would be lost by joining "
+            "another one; start it without --join, or join with an empty --data-dir"
+        )
+    if cluster.token is None:
+        raise CannotJoin(
+            "a join token is needed for the first start with --join; `thaiyyal-node token create` on a member "
+            "prints one"
+        )
+    await asyncio.to_thread(save_site, directory, cluster.site)  # it counts once the identity is there
+    protocol = WITNESS_PROTOCOL if cluster.site.is_witness else PROTOCOL
+    joined = await join_cluster(
+        directory,
+        addresses=cluster.join,
+        token=parse(cluster.token),
+        node_id=node_id,
+        request=JoinRequest(
+            node_id=node_id,
+            address=address,
+            role=cluster.role,
+            version=version("thaiyyal-node"),
+            protocol=protocol,
+            protocol_min=protocol,
+            slots=settings.slots,
+            queues=cluster.advertised_queues(),
+            labels=cluster.advertised_labels(),
+            level=schema().level,
+        ),
+        insecure=cluster.insecure,
+        certified=cluster.own_pki.applied_to if cluster.own_pki is not None else None,
+    )
+    return joined.identity
+
+
+def _warn_if_foreign_token(known: NodeIdentity, cluster: ClusterSettings) -> None:
+    """Who wanted a node of one cluster to join another one hears that it did not. No error: a token that stays in the
+    settings is older than the CA once that was replaced."""
+    if not cluster.join or cluster.token is None or known.is_external:
+        return
+    if parse(cluster.token).ca_fingerprint not in map(fingerprint, (known.ca_cert, *known.also_trusted)):
+        log.warning(
+            "this node stays in its cluster: the join token is of another one, or older than this one's CA. To join "
+            "another cluster, start with an empty --data-dir",
+            extra={"event": "cluster.token_of_another", "cluster_id": known.cluster_id},
+        )
+
+
+def renew_if_expired(data_dir: Path, identity: NodeIdentity, days: float, *, now: datetime) -> NodeIdentity:
+    """The identity with a certificate that has not ended. Links renew it in time; this is for a cluster that was off
+    for longer: its voters hold the CA's key, and sign for themselves. Raises CertificateEnded elsewhere."""
+    ended_at = identity.expires_at()
+    if now < ended_at:
+        return identity
+    key = load_ca_key(data_dir)
+    if key is None:
+        raise NodeCertificateExpired(
+            f"the certificate of node {identity.node_id} ended on {ended_at:%Y-%m-%d %H:%M} UTC, while the node was "
+            "off (or this machine's clock is ahead), so the others do not talk to it. Move the data directory "
+            f"{data_dir} away and join as a new node, with a new token; then `thaiyyal-node remove {identity.node_id}`"
+        )
+    node_key, csr = make_key_and_csr(identity.node_id)
+    certificate = CertificateAuthority.from_pem(identity.ca_cert, key).sign(
+        csr, identity.node_id, days, role="voter", hosts=hosts_of(), now=now
+    )
+    renewed = replace(identity, node_key=node_key, node_cert=certificate)
+    store_identity(data_dir, renewed)
+    log.warning(
+        "the node's certificate had ended while the node was off; it has signed itself a new one",
+        extra={"event": "security.certificate_revived", "ended_at": ended_at.isoformat()},
+    )
+    return renewed
+
+
+def is_founding(data_dir: Path) -> bool:
+    """Has this node founded a cluster whose log it has not begun yet? Only then may it begin one alone: a node that
+    lost its log must not, as the others may have it."""
+    return (data_dir / FOUNDING).exists()
+
+
+def record_log_started(data_dir: Path) -> None:
+    """From now on this node does not start without its log."""
+    if not (data_dir / HAS_LOG).exists():
+        _write_durably(data_dir / HAS_LOG)
+    (data_dir / FOUNDING).unlink(missing_ok=True)
+
+
+def _check_log(data_dir: Path, node_id: str) -> None:
+    """Raises LogLost. A voter with an empty log would vote for a leader that lacks what it has acknowledged."""
+    patterns = (("journal", "*.seg"), ("snapshots", "*.snap"))
+    if not (data_dir / HAS_LOG).exists() or any(
+        next((data_dir / "raft" / folder).glob(names), None) is not None for folder, names in patterns
+    ):
+        return
+    raise LogLost(
+        f"the data directory {data_dir} is that of node {node_id}, but its log (raft/) is gone: without it the node "
+        "could outvote what it has acknowledged. Bring the directory back as it was; or remove the node "
+        f"(thaiyyal-node remove {node_id}, at another one), move the whole directory away and join as a new node"
+    )
+
+
+def _write_durably(path: Path) -> None:
+    for target, flags in ((path, os.O_WRONLY | os.O_CREAT), (path.parent, os.O_RDONLY)):
+        descriptor = os.open(target, flags, 0o600)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def check_ports(settings: NodeSettings) -> None:
+    """Raises CannotListen: before anything is founded, and before a join token is used up."""
+    api, cluster = settings.api, settings.cluster
+    if api.port and api.port == cluster.port:
+        raise ListenSettingsInvalid(
+            f"port {api.port} cannot be both the API's and the cluster's; give --api and --cluster different ones"
+        )
+    for what, option, host, port, kinds in (
+        ("the cluster port", "--cluster", cluster.host, cluster.port, _CLUSTER_KINDS),
+        ("the API", "--api", api.host, api.port, _API_KINDS),
+    ):
+        try:
+            check_free(host, port, kinds)
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                raise CannotListen(
+                    f"port {port} on {host}, for {what}, is in use by another process; choose another one with "
+                    f"{option} HOST:PORT, or port 0 for a free one"
+                ) from None
+            kind = ListenSettingsInvalid if error.errno == errno.EACCES else CannotListen
+            raise kind(
+                f"{what} cannot listen on {host}:{port}: {error.strerror}; choose another address with "
+                f"{option} HOST:PORT"
+            ) from None
+
+
+def check_free(host: str, port: int, kinds: Sequence[socket.SocketKind] = _CLUSTER_KINDS) -> None:
+    """Raises OSError when a port is taken for one of `kinds`; 0 is free."""
+    for kind in kinds:
+        if is_dual_stack_wildcard(host):
+            close_all(bind_dual_stack(kind, port))
+            continue
+        found = socket.getaddrinfo(host, port, type=kind)
+        family, *_, address = min(found, key=_ipv4_first)
+        with socket.socket(family, kind) as probe:
+            if kind == socket.SOCK_STREAM:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # as the server that follows
+            probe.bind(address)
+
+
+def free_port(host: str) -> int:
+    """A port that is free for TCP and UDP now. Others may take it before it is used: for tests and `dev` only."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    if is_dual_stack_wildcard(host):
+        return _port_free_everywhere()
+    for _ in range(_PORT_TRIES):
+        with (
+            socket.socket(family, socket.SOCK_STREAM) as tcp,
+            socket.socket(family, socket.SOCK_DGRAM) as udp,
+        ):
+            tcp.bind((host, 0))
+            port = int(tcp.getsockname()[1])
+            try:
+                udp.bind((host, port))
+            except OSError:
+                continue
+            return port
+    raise OSError(f"no port on {host} is free for both TCP and UDP")
+
+
+def _port_free_everywhere() -> int:
+    for _ in range(_PORT_TRIES):
+        tcp = bind_dual_stack(socket.SOCK_STREAM, 0)
+        port = int(tcp[0].getsockname()[1])
+        try:
+            close_all(bind_dual_stack(socket.SOCK_DGRAM, port))
+        except OSError:
+            continue
+        finally:
+            close_all(tcp)
+        return port
+    raise OSError("no port is free for both TCP and UDP")
+
+
+async def numeric_address(name: str) -> str:
+    """The first address of a name, as others can dial it. Raises CannotJoin."""
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    except OSError as error:
+        raise CannotJoin(
+            f"the address to advertise, {name!r}, cannot be resolved ({error}); use one that other hosts can dial"
+        ) from None
+    return str(min(found, key=_ipv4_first)[4][0])
+
+
+def _ipv4_first(found: tuple[Any, ...]) -> bool:
+    """Of what `getaddrinfo` finds: of a name with both the IPv4 address counts."""
+    return bool(found[0] != socket.AF_INET)

@@ -1,0 +1,127 @@
+"""What one node has of the others: its identity among them, links and calls, gossip, and who leads."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from importlib.metadata import version
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from gossip import Address, NodeMeta
+from gossip.errors import MetaTooLarge
+from node.cluster.leader_watch import LeaderWatch
+from node.cluster.local_reads.topology import RegionTopology
+from node.cluster.membership.discovery import DiscoveredPeer, PeerDiscovery
+from node.cluster.regions.latency import LatencyTracker
+from node.cluster.regions.simulated_partition import SimulatedPartition
+from node.cluster.rpc.leader_client import LeaderClient
+from node.cluster.rpc.task_transport import MeshTaskLinks
+from node.identity.identity import NodeIdentity
+from node.identity.manager import IdentityManager
+from node.peers import Mesh, MeshStreams, PeerRpc, TrafficClass
+from node.process.lifecycle import NodeLifecycle
+from node.process.settings import NodeSettings
+from node.sites import site_of
+from node.worker.task_protocol import TaskPort
+
+VERSION: Final = version("thaiyyal-node")
+
+
+class LocalNodeInfo(NamedTuple):
+    """Who a node is, and where it listens for the others."""
+
+    identity: NodeIdentity
+    bind: Address
+    advertised: str  # the numeric address that others dial
+    address: str  # host:port, as people know it
+
+
+class NodeNetwork:
+    """Nothing is dialled or heard before gossip runs."""
+
+    def __init__(self, settings: NodeSettings, local_node: LocalNodeInfo, lifecycle: NodeLifecycle) -> None:
+        identity, cluster = local_node.identity, settings.cluster
+        self.node_id = identity.node_id
+        self.cluster_id = identity.cluster_id
+        self.address = local_node.address
+        self._meta = NodeMeta(
+            version=VERSION,
+            roles=(cluster.role,),
+            slots=settings.slots,
+            queues=cluster.queues,
+            labels=cluster.advertised_labels(),
+        )
+        self.identity_manager = IdentityManager(settings.data_dir, identity, tls=not cluster.insecure)
+        self.mesh = Mesh(
+            node_id=identity.node_id,
+            cluster_id=identity.cluster_id,
+            version=VERSION,
+            server_tls=self.identity_manager.server_tls,
+            client_tls=self.identity_manager.client_tls,
+        )
+        lifecycle.push_async_callback(self.mesh.close)
+        lifecycle.run("links", self.mesh.wait_failed())
+        self.calls = PeerRpc(self.mesh)
+        lifecycle.push_async_callback(self.calls.close)
+        self._connected_leader: str | None = None
+        self.watch = LeaderWatch()
+        self.watch.add_listener(self._leader_changed)
+        self.asker = LeaderClient(self.calls, self.watch)
+        self.tasks = TaskPort(identity.node_id, MeshTaskLinks(self.mesh))
+        self.streams = MeshStreams(self.mesh)
+        self.neighbours = PeerDiscovery(
+            node_id=identity.node_id,
+            cluster_id=identity.cluster_id,
+            gossip_keys=identity.gossip_keys,
+            bind=local_node.bind,
+            advertise_host=local_node.advertised,
+            seeds=cluster.join,
+            meta=self._meta,
+            mesh=self.mesh,
+            streams=self.streams,
+            addresses_file=settings.data_dir / "neighbours.json",
+        )
+        self.silence = SimulatedPartition(self.mesh, self.neighbours)
+        self.distances = LatencyTracker(
+            node_id=identity.node_id,
+            region=site_of(self._meta.labels).region,
+            gossip=self.neighbours,
+            links=self.mesh.links,
+            calls=self.calls,
+            clock=asyncio.get_running_loop().time,
+        )
+        self.vicinity = RegionTopology(
+            node_id=identity.node_id,
+            region=self.distances.region,
+            watch=self.watch,
+            mesh=self.mesh,
+            distances=self.distances,
+        )
+        self.neighbours.add_listener(self.vicinity.on_peer_changed)
+        self.mesh.is_far = self.distances.is_far
+        self.neighbours.add_listener(self._neighbour_changed)
+
+    def advertise_api(self, address: str) -> None:
+        """To everybody, once gossip runs: where the API of this node is. A region that is cut off names it."""
+        with contextlib.suppress(MetaTooLarge):  # beside so many labels; replicas know it all the same
+            self.neighbours.set_meta(replace(self._meta, api_address=address))
+
+    def addresses(self) -> list[tuple[str, str]]:
+        """For a node that joins: whom it may call."""
+        return [(neighbour.id, neighbour.address) for neighbour in self.neighbours.live()]
+
+    def _neighbour_changed(self, neighbour: DiscoveredPeer) -> None:
+        if self.distances.is_far(neighbour.id):
+            self.mesh.use_cross_region_settings(neighbour.id)
+
+    def _leader_changed(self, leader_id: str | None, term: int) -> None:
+        """A node that does not vote keeps a link to whoever leads, for its clients' requests."""
+        if leader_id is None or leader_id == self.node_id:
+            return
+        if "worker" in self._meta.roles:
+            if self._connected_leader not in (None, leader_id):
+                self.mesh.want(self._connected_leader, TrafficClass.API, False)
+            self._connected_leader = leader_id
+        self.mesh.want(leader_id, TrafficClass.API)

@@ -1,0 +1,156 @@
+"""What a node tells about itself: `/v1/status`, `/v1/step-types`, `/metrics`."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from node import clocks
+from node.build import build
+from node.coordinator.leader.task_metrics import coordinator_metrics
+from node.interpreter import interpreter_facts
+from node.language.catalogue.custom_steps import describe_module_step
+from node.language.catalogue.steps import describe_builtin_types
+from node.language.steps.base import StepType
+from node.peers.status import PeerConnectionStatus
+from node.process.assembly import NodeAssembly
+from node.process.lifecycle import NodeLifecycle
+from node.process.network import VERSION
+from node.telemetry.measurements import LoopLag, measure_disk
+from node.worker.pool_stats import PoolStats
+from raft.machine import RaftStatus
+from thaiyyal.step_types import registered
+
+
+class NodeStatusReporter:
+    """Of one node, put together at the moment of a question."""
+
+    def __init__(self, node: NodeAssembly, lifecycle: NodeLifecycle, *, started_at: float) -> None:
+        """`started_at`: by `clocks.elapsed`."""
+        self._node = node
+        self._lag = LoopLag()
+        lifecycle.callback(self._lag.close)
+        self._started_at = started_at
+        self._commit = build().get("commit")
+
+    def status(self) -> dict[str, Any]:
+        """For `/v1/status`. What a node does not have is not in it."""
+        node, links = self._node, self._node.links
+        log = node.voter.status() if node.voter is not None else None
+        return {
+            "version": VERSION,
+            "commit": self._commit,
+            "node_id": links.node_id,
+            "cluster_id": links.cluster_id,
+            "role": node.settings.cluster.role,
+            **node.settings.cluster.site.to_document(),
+            "pid": os.getpid(),
+            "api": node.api_endpoint.url,
+            "cluster": links.address,
+            "data_dir": str(node.settings.data_dir.resolve()),
+            "uptime_s": round(clocks.elapsed() - self._started_at, 1),
+            "python": interpreter_facts(),
+            "modules": list(node.settings.worker.load),
+            **({"raft": describe_raft(log)} if log is not None else {}),
+            "payloads": node.payloads.stats(),
+            "runners": describe_runners(node.runners.pool.stats())
+            | ({} if node.settings.slots else {"slots": 0}),
+            "links": [describe_peer_connection(link) for link in links.mesh.links()],
+        }
+
+    def figures(self) -> dict[str, Any]:
+        """For `/metrics` alone, by the paths of its table (node/telemetry/metrics.py)."""
+        node, links = self._node, self._node.links
+        figures: dict[str, Any] = {
+            "node": {"version": VERSION, "node_id": links.node_id, "role": node.settings.cluster.role},
+            "leader_known": links.watch.leader_id is not None,
+            "loop_lag": self._lag.histogram,
+            "disk": measure_disk(node.settings.data_dir, node.payloads.store.bytes_stored),
+            "link_totals": _link_totals(links.mesh.links()),
+            "certificate_ends_at": links.identity_manager.identity.expires_at().timestamp(),
+            "gossip": links.neighbours.figures(),
+        }
+        figures |= {name: found for name, service in node.background.items() if (found := service.figures())}
+        if node.tracer is not None:
+            figures["tracing"] = node.tracer.figures()
+        if node.voter is None:
+            return figures
+        log = node.voter.status()
+        if log is not None:
+            figures["log"] = node.voter.meter.figures()
+            figures["raft"] = {
+                **describe_raft(log),
+                "leads": log.leader_id == log.node_id,
+                "voters_count": len(log.voters),
+            }
+            figures["voters_live"] = sum(map(links.neighbours.is_alive, log.voters))
+        return figures | coordinator_metrics(node.voter.coordinator.leader)
+
+
+def step_types(user_types: Mapping[str, StepType]) -> list[dict[str, Any]]:
+    """Every type of step that this node knows, by name."""
+    own = [describe_module_step(declared) for name, declared in registered().items() if name in user_types]
+    taken = {entry["name"] for entry in own}
+    return sorted(
+        [*(entry for entry in describe_builtin_types() if entry["name"] not in taken), *own],
+        key=lambda entry: entry["name"],
+    )
+
+
+def describe_raft(status: RaftStatus) -> dict[str, Any]:
+    """The log's figures."""
+    return {
+        "role": status.role.value,
+        "term": status.term,
+        "leader_id": status.leader_id,
+        "commit_index": status.commit_index,
+        "applied_index": status.applied_index,
+        "snapshot_index": status.snapshot_index,
+        "voters": sorted(status.voters),
+        "learners": sorted(status.learners),
+        "sync_latency_ms": round(status.sync_latency_s * 1000, 3),
+        "storage_full": status.storage_full,
+        "elections_won_total": status.elections_won_total,
+    }
+
+
+def describe_runners(pool: PoolStats) -> dict[str, Any]:
+    """The figures of this node's runners."""
+    return {
+        "slots": pool.slots,
+        "runners_ready": pool.runners_ready,
+        "runner_pids": list(pool.runner_pids),
+        "walled": pool.walled,
+        "hosts": pool.hosts,
+        "held": pool.held,
+        "backlog": pool.backlog,
+        "running": pool.running_cpu + pool.running_io,
+        "finished": pool.finished,
+        "lost": pool.lost,
+        "runners_lost": pool.runners_lost,
+        "busy_s": round(pool.busy_s, 3),
+    }
+
+
+def describe_peer_connection(link: PeerConnectionStatus) -> dict[str, Any]:
+    """One link of the mesh, for people."""
+    return {
+        "peer": link.peer,
+        "class": link.cls.value,
+        "up": link.up,
+        "rtt_ms": None if link.rtt_s is None else round(link.rtt_s * 1000, 3),
+        "queued_bytes": link.queued_bytes,
+        "dropped_frames": link.dropped_frames,
+        "last_error": link.last_error,
+    }
+
+
+def _link_totals(links: Iterable[PeerConnectionStatus]) -> dict[str, dict[str, int]]:
+    up: Counter[str] = Counter()
+    dropped: Counter[str] = Counter()
+    for link in links:
+        up[link.cls.value] += link.up
+        dropped[link.cls.value] += link.dropped_frames
+    return {"up": dict(up), "dropped": dict(dropped)}

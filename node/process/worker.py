@@ -1,0 +1,180 @@
+"""The runners of one node: the processes in which steps run, and the agent that answers leaders for them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from node import clocks
+from node.cluster.payloads.pool import PayloadPool
+from node.cluster.payloads.service import PayloadService
+from node.cluster.rpc.replica_calls import PLAN
+from node.cluster.signal_links import SignalLinkSource
+from node.cluster.vault_manager import VaultManager
+from node.coordinator.coordinator import Coordinator
+from node.coordinator.state.feature_levels import LevelUnknown, check_level_supported
+from node.errors import NotFound
+from node.features import schema
+from node.language.steps.base import StepType
+from node.process.lifecycle import NodeLifecycle
+from node.process.network import VERSION, NodeNetwork
+from node.process.settings import NodeSettings
+from node.process.spans import record_task_spans
+from node.site_file import SiteRefused
+from node.telemetry.tracing import Tracer
+from node.worker.agent import WorkerAgent
+from node.worker.autoscaling.pool_resizer import follow_load, slot_bounds
+from node.worker.broker.access_broker import AccessBroker
+from node.worker.broker.secret_stores import hidden_store_paths
+from node.worker.capabilities import detect_capabilities
+from node.worker.connections.authorizer import EgressAuthorizer
+from node.worker.hosts.manager import HostManager
+from node.worker.messages import LogLine
+from node.worker.pool import WorkerPool
+from node.worker.resource_limits.limiter import ResourceLimiter
+from node.worker.sandbox.runners import NOT_PROBED
+from node.worker.task_protocol import WorkerInfo
+
+log = logging.getLogger(__name__)
+
+PLAN_WAIT_S: Final = 10.0
+
+
+class NodeWorker:
+    """The agent is there from the beginning; it takes tasks once the processes run."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        network: NodeNetwork,
+        lifecycle: NodeLifecycle,
+        *,
+        coordinator: Coordinator | None,
+        payloads: PayloadService,
+        vault: VaultManager,
+        access_broker: AccessBroker,
+        hosts: HostManager,
+        user_types: Mapping[str, StepType],
+        api_url: Callable[[], str],
+        tracer: Tracer | None,
+        on_lines: Callable[[list[LogLine]], None],
+    ) -> None:
+        """`api_url`: for addresses that steps hand out; `on_lines`: of what steps print."""
+        self._settings = settings
+        self._network = network
+        self._lifecycle = lifecycle
+        self._coordinator = coordinator
+        self._vault = vault
+        self._signal_links = SignalLinkSource(vault, api_url)
+        masters = settings.master_keys
+        self._capabilities = partial(
+            detect_capabilities, settings.worker, user_types, masters.ids() if masters is not None else ()
+        )
+        is_witness = settings.cluster.site.is_witness
+        limiter = ResourceLimiter(settings.worker, max(settings.slots, settings.slots_max))
+        self.agent = agent = WorkerAgent(
+            network.tasks,
+            WorkerInfo(
+                address=network.address,
+                api_address="",
+                role=settings.cluster.role,
+                version=VERSION,
+                slots=settings.slots,
+                queues=settings.cluster.advertised_queues(),
+                labels=settings.cluster.advertised_labels(),
+                level=schema().level,
+                means=None if is_witness else self._capabilities(NOT_PROBED),
+                offer=None if is_witness else limiter.offer,
+            ),
+            on_leader=network.watch.set,
+            on_time=coordinator.leader.observe_time if coordinator is not None else None,
+            on_level=self._check_level,
+            on_vault=vault.changed_at,
+            on_vault_meanwhile=self._follow_vault,
+            clock=clocks.elapsed,
+        )
+        agent.on_misplaced = lambda reason: lifecycle.fail(SiteRefused(reason))
+        lifecycle.callback(agent.close)
+        network.silence.agent = agent
+        self.payloads = PayloadPool(payloads, agent.outcomes, vault=vault)
+        lifecycle.callback(self.payloads.close)
+        access_broker.register_provider(
+            "connect", EgressAuthorizer(access_broker, settings.worker).for_request
+        )
+        self.pool = WorkerPool(
+            slots=settings.slots or 1,  # a witness's is never started
+            settings=replace(
+                settings.worker,
+                payload_dir=str((settings.data_dir / "payloads").resolve()),
+                hidden=(
+                    *settings.worker.hidden,
+                    *hidden_store_paths(settings.worker.secret_stores.values()),
+                    str(settings.data_dir.absolute()),
+                ),
+            ),
+            on_results=self.payloads.take,
+            on_heartbeats=agent.heartbeats,
+            on_logs=on_lines,
+            on_traced=partial(record_task_spans, tracer) if tracer is not None else None,
+            fetch_plan=self._fetch_plan,
+            key_source=vault,
+            access_broker=access_broker,
+            hosts=hosts,
+            limiter=limiter,
+            is_unrestricted=vault.holds_nothing,
+            links=self._signal_links,
+            may_write_until=lambda: agent.may_write_until,
+        )
+        lifecycle.push_async_callback(self.pool.close)
+        self.payloads.use(self.pool)
+
+    async def start(self) -> None:
+        """Raises WorkerStartFailed. A witness has none."""
+        if self._settings.cluster.site.is_witness:
+            return
+        if problem := self._vault.problem():
+            log.warning(
+                "this node cannot open what is sealed", extra={"event": "node.key_missing", "reason": problem}
+            )
+        probing = asyncio.create_task(
+            self.pool.sandboxes.probe(), name="walls"
+        )  # over long before they are ready
+        try:
+            await self.pool.start()
+            await probing
+        finally:
+            probing.cancel()
+        self.agent.set_capabilities(self._capabilities(self.pool.sandboxes.unavailable_reason))
+        self.agent.set_pool(self.payloads, self.pool.busy)
+        if self._settings.slots_max > self.pool.slots:
+            limits = slot_bounds(self.pool.slots, self._settings.slots_max)
+            self._lifecycle.run("runners", follow_load(self.pool, limits, self.agent.set_slots))
+
+    def _follow_vault(self, index: int) -> None:
+        self._vault.changed_at(index)
+        self.payloads.catch_up()
+
+    def _check_level(self, level: int) -> None:
+        """The leader's word, heard by a node without a log: those with one find out by it."""
+        try:
+            check_level_supported(level, schema().level)
+        except LevelUnknown as error:
+            self._lifecycle.fail(error)
+
+    async def _fetch_plan(self, plan: bytes) -> bytes:
+        """A definition, when this node can give its steps what they name."""
+        definition = await self._definition(plan)
+        await self._signal_links.ready_for(definition)
+        return definition
+
+    async def _definition(self, plan: bytes) -> bytes:
+        """Of the replica here, else of the leader."""
+        if self._coordinator is not None:
+            with contextlib.suppress(NotFound):
+                return await self._coordinator.fetch_plan(plan)
+        return await self._network.asker.call(PLAN, plan, patience_s=PLAN_WAIT_S, repeatable=True)

@@ -1,0 +1,55 @@
+"""A TCP server on one address, or on all of this machine: `::` is IPv4 and IPv6, by a socket for each."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from typing import Any
+
+from gossip.dual_stack import bind_dual_stack, close_all, is_dual_stack_wildcard
+
+
+class TcpListener:
+    """What listens, as one. Made by `listen`."""
+
+    def __init__(self, servers: list[asyncio.Server], host: str) -> None:
+        self._servers = servers
+        bound_host, self.port = servers[0].sockets[0].getsockname()[:2]
+        self.host: str = "::" if is_dual_stack_wildcard(host) else bound_host
+
+    async def start_serving(self) -> None:
+        """Take connections."""
+        for server in self._servers:
+            await server.start_serving()
+
+    def close(self) -> None:
+        """Take no more."""
+        for server in self._servers:
+            server.close()
+
+    async def wait_closed(self) -> None:
+        """Until the connections are gone, too, where Python waits for that."""
+        for server in self._servers:
+            await server.wait_closed()
+
+
+async def listen(
+    connected: Callable[[], asyncio.BaseProtocol], host: str, port: int, **options: Any
+) -> TcpListener:
+    """As `create_server` does it, with its options. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    if not is_dual_stack_wildcard(host):
+        return TcpListener([await loop.create_server(connected, host, port, **options)], host)
+    options.pop("family", None)
+    sockets = bind_dual_stack(socket.SOCK_STREAM, port)
+    servers: list[asyncio.Server] = []
+    try:
+        for bound in sockets:
+            servers.append(await loop.create_server(connected, sock=bound, **options))
+    except BaseException:
+        for server in servers:
+            server.close()
+        close_all(sockets)
+        raise
+    return TcpListener(servers, host)

@@ -1,0 +1,94 @@
+"""Whom data is about. A subject is a name of a person: a mail address, a number, any other text.
+
+The cluster keeps only its **digest**: one byte for its kind, and an HMAC of its normal form under the tenant's key of
+classes (class_keys.py). Names of different kinds in one place are taken for one person, two of one kind for two people.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from node.language.v2.expressions.functions import text_of
+from node.language.v2.expressions.grammar import compile_expression
+from node.language.v2.expressions.scope import ExpressionError, ExpressionScope
+from node.language.values import Value
+
+subjects_max: Final = 16
+"""Of one execution, item or kept value."""
+subject_chars_max: Final = 320
+"""The longest mail address that there can be."""
+DIGEST_BYTES: Final = 11
+_WORK_MAX: Final = 100_000
+_MAIL: Final = re.compile(r"(?:[^<>]*<)?(?:mailto:)?([^\s<>@]+@[^\s<>@]+)>?")
+_NUMBER: Final = re.compile(r"[+(]*[0-9][0-9 ()./-]*")
+_ACCOUNT: Final = re.compile(r"[a-z]{2}[0-9]{2}(?: ?[a-z0-9]){10,30}")
+_INPUT: Final = re.compile(r"\b(?:inputs|context)\.(\w+)")
+_INVISIBLE_CHARS: Final = dict.fromkeys(map(ord, "\u00ad\u200b\u200e\u200f\u202a\u202c\u2060\ufeff"))
+
+
+class SubjectInvalid(ValueError):
+    """Something names nobody, or too many. The text has no value in it."""
+
+
+def normalize_subject(subject: str) -> tuple[bytes, str]:
+    """(its kind, what is compared): a mail address in lower case, a number or an account without spaces, any other
+    text in lower case with single spaces. Raises SubjectInvalid."""
+    if len(subject) > subject_chars_max:
+        raise SubjectInvalid(f"a subject has {len(subject)} characters (limit {subject_chars_max})")
+    if not subject.isascii():
+        subject = unicodedata.normalize("NFKC", subject).translate(_INVISIBLE_CHARS)
+    text = " ".join(subject.lower().split())
+    if not text:
+        raise SubjectInvalid(
+            "a subject is empty: give a mail address, a number or another name of the person"
+        )
+    if "@" in text and (mail := _MAIL.fullmatch(text)):
+        return b"m", mail[1]
+    if _NUMBER.fullmatch(text):
+        return b"n", text.replace(" ", "")
+    if _ACCOUNT.fullmatch(text):
+        return b"a", text.replace(" ", "")
+    return b"t", text
+
+
+def evaluate_subjects(expressions: Iterable[str], names: Mapping[str, Value]) -> list[str]:
+    """What these give: each a text, a number, or a list of them. Null, an empty text and an input that is left out
+    name nobody. Raises SubjectInvalid."""
+    scope = ExpressionScope(dict(names))
+    scope.work_left = _WORK_MAX
+    found: list[str] = []
+    for text in expressions:
+        try:
+            value = compile_expression(text).evaluate(scope)
+        except ExpressionError:
+            if any(names.get("inputs", {}).get(name) is None for name in _INPUT.findall(text)):
+                continue
+            message = (
+                f"the subject {text!r} cannot be computed; where it may be missing, write `{text} ?? null`"
+            )
+            raise SubjectInvalid(message) from None
+        for each in value if isinstance(value, list) else [value]:
+            if isinstance(each, bool) or not isinstance(each, str | float | int | None):
+                raise SubjectInvalid(f"the subject {text!r} gives no text or number, nor a list of them")
+            if each is not None and (name := text_of(each)).strip():
+                found.append(name)
+    return found
+
+
+def split_digests(joined: bytes) -> list[bytes]:
+    """Digests that stand one after the other."""
+    return [joined[at : at + DIGEST_BYTES] for at in range(0, len(joined), DIGEST_BYTES)]
+
+
+def merge_digests(*joined: bytes) -> bytes:
+    """Each of their digests once, in order."""
+    return b"".join(sorted({digest for each in joined for digest in split_digests(each)}))
+
+
+def count_people(joined: bytes) -> int:
+    """How many people these digests stand for at least."""
+    kinds = merge_digests(joined)[::DIGEST_BYTES]
+    return max(map(kinds.count, set(kinds)), default=0)

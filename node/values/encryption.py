@@ -1,0 +1,271 @@
+"""Sealing values: AES-256-GCM under a data key of their tenant, in whatever process has that key.
+
+Each `Sealer` (one for a tenant and process) has a salt and counts: the key of its values is derived from data key and
+salt, the nonce is the counter. So no nonce comes twice, however many processes seal, however long a data key is used.
+Random nonces under one key would have to end after some 2^32 values, which is days here.
+
+    value   type byte · SEAL_MARK · id of the data key (4) · salt (12) · counter (8) · ciphertext and tag
+    text    the same from the id on, as URL-safe base64, in pieces: who cuts an error text loses its end only
+
+What must be compared without being read (keys of policies and caches, requests under one idempotency key) becomes an
+HMAC under the tenant's first data key, which stays the same when a newer one is used for values.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hmac
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from msgspec import Struct
+
+from node.values.classified_format import CLASSIFIED_KEY_ID, CLASSIFIED_TOKEN_PREFIX, HEAD_BYTES, token_bytes
+from node.values.encrypted_format import (
+    ENCRYPTED_MARKER,
+    ENCRYPTED_TEXT_PLACEHOLDER,
+    encrypted_body_of,
+    format_encrypted_text,
+    replace_encrypted,
+    replace_encrypted_texts,
+    wrap_encrypted_body,
+)
+from node.values.references import (
+    REFERENCE_MARKER,
+    array_of,
+    fields_of,
+    items_of,
+    object_of,
+    placeholder_of_type,
+    reference_of,
+    type_byte_of,
+)
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+KEY_BYTES: Final = 32
+KEY_ID_BYTES: Final = 4
+SALT_BYTES: Final = 12
+_COUNTER_BYTES: Final = 8
+_CIPHERTEXT_OFFSET: Final = KEY_ID_BYTES + SALT_BYTES + _COUNTER_BYTES
+_TOKEN_PREFIX_CHARS: Final = 20  # of a token: its data key and most of its salt
+_CIPHERS_MAX: Final = 4096  # derived keys remembered; one for each process that has sealed
+
+
+class DecryptionFailed(Exception):
+    """A sealed value cannot be opened; the text says why."""
+
+
+class DataKey(Struct, frozen=True):
+    """A key of a tenant, as processes get it that may see the tenant's values."""
+
+    id: bytes
+    key: bytes
+
+    def __repr__(self) -> str:
+        return f"DataKey({self.id.hex()})"
+
+
+class TenantKeys(Struct, frozen=True):
+    """What a process needs to seal and open for a tenant; travels to runners only."""
+
+    tenant: str
+    keys: list[DataKey]  # oldest first
+    current: bytes
+
+    def encryptor(self, salt: bytes) -> TenantEncryptor:
+        """`salt`: random, for this one."""
+        return TenantEncryptor(self.keys, self.current, salt, self.tenant)
+
+
+class Encryptor:
+    """What is the same under every kind of key: a tenant's (`Sealer`), or those of classes (class_keys.py)."""
+
+    text_piece_bytes: ClassVar[int] = 300
+    """Of an error text in one piece: sealed, it fits into what lists show (500 characters)."""
+    _hmac_key: bytes
+    """The key of what is compared."""
+
+    def _encrypt_bytes(self, plain: bytes, head: bytes) -> bytes:
+        raise NotImplementedError
+
+    def encrypt(self, value: bytes) -> bytes:
+        """The sealed value of an encoded one. References stay outside: whoever keeps payloads must see them."""
+        if ENCRYPTED_MARKER in value and encrypted_body_of(value) is not None:
+            return value
+        if REFERENCE_MARKER in value:
+            fields, items = fields_of(value), items_of(value)
+            if fields is not None:
+                return self.encrypt_fields(fields)
+            if items is not None:
+                return array_of([self.encrypt(item) for item in items])
+            if reference_of(value) is not None:
+                return value
+        head = bytes((placeholder_of_type(type_byte_of(value))[0],)) + ENCRYPTED_MARKER
+        return wrap_encrypted_body(head + self._encrypt_bytes(value, head))
+
+    def encrypt_fields(self, fields: Sequence[tuple[bytes, bytes]]) -> bytes:
+        """An object of these fields (encoded name, encoded value), whose names stay readable."""
+        return object_of([(name, self.encrypt(value)) for name, value in fields])
+
+    def encrypt_text(
+        self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str
+    ) -> str:
+        """An error text that shows nothing but those of `phrases` that are in it. Texts for which `like` gives the
+        same have the same likeness."""
+        if not text:
+            return text
+        return self.encrypt_part(
+            text, like(text), [phrase for phrase in phrases if phrase and phrase in text]
+        )
+
+    def encrypt_part(self, text: str, compared: str, shown: list[str]) -> str:
+        """Encrypt a text even if it is empty. The result has the hash of `compared`, and names the `shown` phrases."""
+        digest = self._hmac(b"error", compared.encode("utf-8", "replace"))[:8].hex()
+        letters = digest.translate(_LETTERS)
+        data = text.encode("utf-8", "replace")
+        pieces = []
+        for at in range(0, len(data) or 1, self.text_piece_bytes):
+            token = self._encrypt_bytes(data[at : at + self.text_piece_bytes], b"text")
+            pieces.append(
+                format_encrypted_text(letters, base64.urlsafe_b64encode(token).decode().rstrip("="), shown)
+            )
+            shown = []
+        return "".join(pieces)
+
+    # ---- what is compared and never read ----------------------------------------------------------------------
+
+    def hash_text(self, purpose: str, text: str) -> str:
+        """Stands for a text: the same for the same one, and tells nothing of it."""
+        digest = self._hmac(purpose.encode(), text.encode("utf-8", "surrogatepass"))
+        return "~" + base64.urlsafe_b64encode(digest[:18]).decode()
+
+    def digest(self, data: bytes) -> bytes:
+        """Of a whole request."""
+        return self._hmac(b"request", data)[:16]
+
+    def _hmac(self, purpose: bytes, data: bytes) -> bytes:
+        return hmac.digest(self._hmac_key, b"thaiyyal " + purpose + b"\0" + data, "sha256")
+
+
+class _NullEncryptor(Encryptor):
+    """For what stays readable among things that do not."""
+
+    def encrypt(self, value: bytes) -> bytes:
+        return value
+
+    def encrypt_text(
+        self, text: str, *, phrases: Sequence[str] = (), like: Callable[[str], str] = str
+    ) -> str:
+        return text
+
+    def encrypt_part(self, text: str, compared: str, shown: list[str]) -> str:
+        return text
+
+    def hash_text(self, purpose: str, text: str) -> str:
+        return text
+
+    def digest(self, data: bytes) -> bytes:
+        return data
+
+
+NO_ENCRYPTION: Final = _NullEncryptor()
+
+
+class TenantEncryptor(Encryptor):
+    """Seals and opens for one tenant. Methods may be called by several threads."""
+
+    def __init__(self, keys: Sequence[DataKey], current: bytes, salt: bytes, tenant: str = "default") -> None:
+        """`keys`: oldest first, at least one; `current`: the id of the one that seals; `salt`: random, for this
+        object alone."""
+        # here, not above: it takes 10 MB, which runners that open nothing need not pay
+        from cryptography.exceptions import InvalidTag
+        from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+        self._cipher_class = AESGCM
+        self._decryption_errors: tuple[type[Exception], ...] = (InvalidTag, ValueError)
+        self._keys = {key.id: key.key for key in keys}
+        self.tenant: Final = tenant
+        self._hmac_key = keys[0].key
+        self._prefix = current + salt
+        self._numbers = count()
+        self._ciphers: dict[bytes, AESGCM] = {}
+        self._own_cipher = self._cipher_for(self._prefix)
+
+    # ---- values -----------------------------------------------------------------------------------------------
+
+    def decrypt(self, value: bytes) -> bytes:
+        """The encoded value with all in it opened that is not marked. Raises SealBroken, ReferenceInvalid."""
+        body = encrypted_body_of(value)  # the usual value is sealed as a whole
+        return (
+            replace_encrypted(value, self._decrypt_body, self.decrypt_text)
+            if body is None
+            else self._decrypt_body(body)
+        )
+
+    def _decrypt_body(self, body: bytes) -> bytes:
+        if body.startswith(CLASSIFIED_KEY_ID, HEAD_BYTES):
+            return wrap_encrypted_body(body)
+        return self._decrypt_bytes(body[HEAD_BYTES:], body[:HEAD_BYTES])
+
+    def _encrypt_bytes(self, plain: bytes, head: bytes) -> bytes:
+        number = next(self._numbers).to_bytes(_COUNTER_BYTES, "big")
+        return self._prefix + number + self._own_cipher.encrypt(b"\0\0\0\0" + number, plain, head)
+
+    def _decrypt_bytes(self, encrypted: bytes, head: bytes) -> bytes:
+        prefix, number = (
+            encrypted[: KEY_ID_BYTES + SALT_BYTES],
+            encrypted[KEY_ID_BYTES + SALT_BYTES : _CIPHERTEXT_OFFSET],
+        )
+        try:
+            return self._cipher_for(prefix).decrypt(
+                b"\0\0\0\0" + number, encrypted[_CIPHERTEXT_OFFSET:], head
+            )
+        except self._decryption_errors:
+            raise DecryptionFailed("a sealed value was changed, or is not of this tenant") from None
+
+    def _cipher_for(self, prefix: bytes) -> AESGCM:
+        cipher = self._ciphers.get(prefix)
+        if cipher is None:
+            key = self._keys.get(prefix[:KEY_ID_BYTES])
+            if key is None:
+                text = (
+                    f"a value is sealed under the data key {prefix[:KEY_ID_BYTES].hex()}, which is not here"
+                )
+                raise DecryptionFailed(text)
+            if len(self._ciphers) >= _CIPHERS_MAX:
+                self._ciphers.clear()
+            cipher = self._cipher_class(hmac.digest(key, b"thaiyyal value" + prefix[KEY_ID_BYTES:], "sha256"))
+            self._ciphers[prefix] = cipher
+        return cipher
+
+    # ---- texts ------------------------------------------------------------------------------------------------
+
+    def decrypt_text(self, text: str) -> str:
+        """With the sealed texts in it opened, as far as they are whole."""
+        return replace_encrypted_texts(
+            text, self._decrypt_tokens, key=lambda token: token[:_TOKEN_PREFIX_CHARS]
+        )
+
+    def has_key_for(self, token: str) -> bool:
+        """Is the data key of a sealed text here? Of one that only looks sealed there is none."""
+        try:
+            return base64.urlsafe_b64decode(token[:8].ljust(8, "="))[:KEY_ID_BYTES] in self._keys
+        except binascii.Error:
+            return False
+
+    def _decrypt_tokens(self, tokens: Sequence[str]) -> str | None:
+        if tokens[0].startswith(CLASSIFIED_TOKEN_PREFIX):
+            return None
+        try:  # together: a piece may end in the middle of a character
+            return b"".join([self._decrypt_bytes(token_bytes(each), b"text") for each in tokens]).decode(
+                "utf-8", "replace"
+            )
+        except DecryptionFailed:
+            return ENCRYPTED_TEXT_PLACEHOLDER
+
+
+_LETTERS: Final = str.maketrans("0123456789abcdef", "abcdefghijklmnop")

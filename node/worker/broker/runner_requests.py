@@ -1,0 +1,74 @@
+"""What a runner asks for its steps is taken to the door, and the answer back. Each question gets exactly one."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+from node.errors import Overloaded, ThaiyyalError
+from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
+from node.worker.frames import encode_frame
+from node.worker.messages import FromBrokerRequest, ToResponse
+from node.worker.supervision.runner_process import RunnerProcess
+
+log = logging.getLogger("thaiyyal.worker")
+
+asks_max: Final = 64
+"""Of one attempt that are not answered yet."""
+thing_chars_max: Final = 1024
+"""Of what is asked for: the name of a secret, an audience."""
+query_chars_max: Final = 256 * 1024
+"""The same of a query with its parameters."""
+
+_ATTEMPT_OVER: Final = "the attempt is over: `ctx` is valid until its step returns"
+
+
+def handle_runner_request(
+    access_broker: AccessBroker | None,
+    process: RunnerProcess,
+    session: AccessSession | None,
+    request: FromBrokerRequest,
+) -> None:
+    """`visit`: of the task that the runner names; None: it has no such task."""
+    if access_broker is None or session is None:
+        refused = ToResponse(request.number, _ATTEMPT_OVER, "attempt_over")
+    elif request.what == "rows" and len(request.thing) > query_chars_max:
+        text = f"the query has {len(request.thing)} characters with its params (limit: {query_chars_max}); give fewer"
+        refused = ToResponse(request.number, text, "request_invalid")
+    elif request.what != "rows" and len(request.thing) > thing_chars_max:
+        text = f"the name has {len(request.thing)} characters (limit: thing_chars_max={thing_chars_max})"
+        refused = ToResponse(request.number, text, "request_invalid")
+    elif session.pending_count >= asks_max:
+        text = f"the attempt waits for {session.pending_count} answers already (limit: asks_max={asks_max})"
+        refused = ToResponse(request.number, text, Overloaded.code, retryable=True)
+    else:
+        task = session.run(_respond(access_broker, process, session, request))
+        task.add_done_callback(lambda _: _respond_if_aborted(task, process, request))
+        return
+    process.send(encode_frame(refused))
+
+
+async def _respond(
+    access_broker: AccessBroker, process: RunnerProcess, session: AccessSession, request: FromBrokerRequest
+) -> None:
+    try:
+        value = await access_broker.handle_request(
+            session, request.step, request.what, request.thing, is_urgent=request.is_urgent
+        )
+        response = ToResponse(request.number, value)
+    except ThaiyyalError as error:
+        response = ToResponse(request.number, error.message, error.code, is_retryable_broker_error(error))
+    else:
+        process.has_secrets |= request.what != "connect"
+    process.send(encode_frame(response))
+
+
+def _respond_if_aborted(task: asyncio.Task[None], process: RunnerProcess, request: FromBrokerRequest) -> None:
+    if task.cancelled():
+        process.send(encode_frame(ToResponse(request.number, _ATTEMPT_OVER, "attempt_over")))
+    elif (error := task.exception()) is not None:
+        log.error("the door has failed", exc_info=error, extra={"event": "worker.door_failed"})
+        process.send(
+            encode_frame(ToResponse(request.number, "the node has failed", "internal", retryable=True))
+        )

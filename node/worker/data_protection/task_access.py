@@ -1,0 +1,250 @@
+"""What a task may open beside its plan: sealed values of its tenant, and the secrets that its steps read.
+
+`Access` is made by the runner from what the node sent along. Values are opened before the steps run; afterwards secrets
+are taken out of everything that leaves the runner, then it is sealed. What a coordinator decides by stays readable:
+which edges are live, how many items a loop has, how long and for what a step waits.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Collection, Mapping
+from functools import lru_cache
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from node.caller import DEFAULT_TENANT
+from node.language import codec
+from node.language.messages import SegmentResult, Spawn, StepError, StepPolicy, Task, Wait
+from node.language.runtime.redaction import NOTHING_HIDDEN, HiddenValues
+from node.language.steps import uris
+from node.values.encryption import Encryptor, TenantEncryptor
+from node.values.policy_keys import KEYS_NEEDED, masked_item_keys
+from node.values.signed_links import LinkSigner
+from node.worker.data_protection.classification import TaskClassifier
+from node.worker.data_protection.redaction import Redactor, TokenRedactor, iter_secret_parts
+from node.worker.data_protection.result_encryption import encrypt_error, encrypt_result
+
+_KEYS_NEEDED: Final = codec.encode({KEYS_NEEDED: []})[:-1]
+_redactor_lock: Final = threading.Lock()
+_connection_redactor: Final = lru_cache(maxsize=64)(Redactor)  # making one costs more than a query
+
+
+class TaskAccess:
+    """Of one task. Methods may be called by several threads."""
+
+    __slots__ = (
+        "_encryptor",
+        "_hidden",
+        "_keys_needed",
+        "_redactor",
+        "_tokens",
+        "classifier",
+        "links",
+        "secrets",
+        "tenant",
+    )
+
+    def __init__(
+        self,
+        encryptor: TenantEncryptor | None,
+        secrets: Mapping[str, Any] | None,
+        tenant: str = DEFAULT_TENANT,
+        links: LinkSigner | None = None,
+        classifier: TaskClassifier | None = None,
+    ) -> None:
+        """`links`: makes the addresses by which others send something to the execution. `marking`: where that has
+        marked values."""
+        self.classifier = classifier
+        self.tenant = tenant
+        self.links = links
+        self._encryptor = encryptor
+        self._hidden = (
+            tuple([part for each in secrets.items() for part in iter_secret_parts(*each)]) if secrets else ()
+        )
+        self._redactor = Redactor(self._hidden) if self._hidden else None
+        self._tokens: TokenRedactor | None = None
+        self.secrets = secrets or {}
+        self._keys_needed: list[str] = []
+
+    def hide(self, name: str, value: Any) -> None:
+        """One more secret to take out. Not for NO_ACCESS, which all tasks share."""
+        assert self is not NO_ACCESS, "a task whose steps can ask has its own"
+        with _redactor_lock:
+            known = set(self._hidden)
+            if more := [part for part in iter_secret_parts(name, value) if part not in known]:
+                self._hidden += tuple(more)
+                self._redactor = Redactor(self._hidden, self._tokens)
+
+    def hide_connection(self, parts: tuple[tuple[str, str], ...]) -> None:
+        """The same for the secrets of its connection, before the task starts."""
+        assert self is not NO_ACCESS, "a task whose steps can ask has its own"
+        self._redactor = Redactor(self._hidden + parts) if self._hidden else _connection_redactor(parts)
+        self._hidden += parts
+
+    def hide_token(self, token: str) -> None:
+        """The same for a token of the step's own name."""
+        assert self is not NO_ACCESS, "a task whose steps can ask has its own"
+        with _redactor_lock:
+            if self._tokens is None:
+                self._tokens = TokenRedactor()
+                self._redactor = Redactor(self._hidden, self._tokens)
+            self._tokens.add(token)
+
+    def decrypt_task(self, task: Task) -> Task:
+        """The task with readable values. Raises SealBroken, ReferenceInvalid."""
+        if self.classifier is not None:
+            return self.classifier.decrypt_task(task)
+        encryptor = self._encryptor
+        if encryptor is None:
+            return task
+        if task.resume is not None and task.resume.startswith(_KEYS_NEEDED):
+            # the step asks for the same execution again, this time with the keys that only we can compute
+            self._keys_needed = codec.decode(task.resume)[KEYS_NEEDED]
+            task = replace(task, resume=None)
+
+        def decrypt(value: bytes | None) -> bytes | None:
+            return None if value is None else encryptor.decrypt(value)
+
+        return replace(
+            task,
+            inputs={step: encryptor.decrypt(value) for step, value in task.inputs.items()},
+            state=decrypt(task.state),
+            context=decrypt(task.context),
+            item=decrypt(task.item),
+            resume=decrypt(task.resume),
+        )
+
+    def protect_result(self, result: SegmentResult, policy: StepPolicy | None) -> SegmentResult:
+        """The result as it may leave the runner."""
+        if self._redactor is not None:
+            result = _redacted(result, self._redactor)
+        if self.classifier is not None:
+            return self.classifier.encrypt_result(result, policy, self.tenant)
+        return (
+            result
+            if self._encryptor is None
+            else encrypt_result(result, self._encryptor, policy, self._keys_needed)
+        )
+
+    def _task_encryptor(self) -> Encryptor | None:
+        return self._encryptor if self.classifier is None else self.classifier.encryptor() or self._encryptor
+
+    def protect_error(self, error: StepError, policy: StepPolicy | None) -> StepError:
+        """The same for an error that no step reported."""
+        if self._redactor is not None:
+            error = _redacted_error(error, self._redactor)
+        encryptor = self._task_encryptor()
+        return error if encryptor is None else encrypt_error(error, encryptor, policy)
+
+    def protect_value(self, value: bytes) -> bytes:
+        """The same for the details of a heartbeat."""
+        if self._redactor is not None:
+            value = self._redactor.value(value)
+        encryptor = self._task_encryptor()
+        return value if encryptor is None else encryptor.encrypt(value)
+
+    def decrypt_value(self, value: bytes) -> bytes:
+        """Such details again. Raises SealBroken."""
+        if self.classifier is not None:
+            return self.classifier.decrypt_value(value)
+        return value if self._encryptor is None else self._encryptor.decrypt(value)
+
+    def redacted(self, text: str) -> str:
+        """Without secrets."""
+        return text if self._redactor is None else self._redactor.text(text)
+
+    def url_for_trace(self, url: str) -> str:
+        """An address as traces may tell it: without secrets, and without what may be a value where these are sealed."""
+        url = self.redacted(url)
+        if self._task_encryptor() is None:
+            return url
+        parts = uris.split(url)
+        return uris.join(parts._replace(path="/sealed", query=None, fragment=None))
+
+    def protect_log_line(
+        self, text: str, fields: dict[str, Any], step: str = ""
+    ) -> tuple[str, dict[str, Any]]:
+        """A line without secrets of what a step printed or logged, as it may leave the runner."""
+        if self._redactor is not None:
+            fields = self._redactor.fields(fields)
+        encryptor = self._task_encryptor()
+        if encryptor is None:
+            return text, fields
+        if not isinstance(encryptor, TenantEncryptor):  # a number may name a person, too
+            fields = {name: str(value) for name, value in fields.items()}
+        log_step_encryptors = (
+            self.classifier.log_encryptors(step, text) if self.classifier is not None and step else None
+        )
+        for_text, for_field = log_step_encryptors or (encryptor, lambda _: encryptor)
+        encrypted = {
+            name: for_field(name).encrypt_text(value) if isinstance(value, str) else value
+            for name, value in fields.items()
+        }
+        return for_text.encrypt_text(text), encrypted
+
+    # ---- as a `Veil`, for the conditions of breakpoints
+
+    @property
+    def is_encrypted(self) -> bool:
+        """See Veil."""
+        return self._encryptor is not None or self.classifier is not None
+
+    @property
+    def has_secrets(self) -> bool:
+        """See Veil."""
+        return self._redactor is not None
+
+    def redacted_value(self, value: bytes) -> bytes:
+        """See Veil."""
+        return value if self._redactor is None else self._redactor.value(value)
+
+    def hidden(self, classes: Collection[str]) -> HiddenValues:
+        """See Veil."""
+        return NOTHING_HIDDEN if self.classifier is None else self.classifier.hidden(classes)
+
+
+NO_ACCESS: Final = TaskAccess(None, None)
+
+
+# ---- secrets taken out ------------------------------------------------------------------------------------------
+
+
+def _redacted(result: SegmentResult, redactor: Redactor) -> SegmentResult:
+    """A step that only computes may ask for a secret too, and what follows it in its task may loop or wait."""
+    return replace(
+        result,
+        outputs={step: redactor.value(value) for step, value in result.outputs.items()},
+        state=None if result.state is None else redactor.value(result.state),
+        error=None if result.error is None else _redacted_error(result.error, redactor),
+        wait=None if result.wait is None else _redacted_wait(result.wait, redactor),
+        spawn=None if result.spawn is None else _redacted_spawn(result.spawn, redactor),
+    )
+
+
+def _redacted_wait(wait: Wait, redactor: Redactor) -> Wait:
+    approval = wait.ask
+    if approval is not None:
+        approval = replace(
+            approval,
+            title=approval.title and redactor.value(approval.title),
+            values=[redactor.value(value) for value in approval.values],
+            deputies=tuple(map(redactor.text, approval.deputies)),
+        )
+    name, data = wait.name and redactor.text(wait.name), wait.data and redactor.value(wait.data)
+    return replace(wait, name=name, data=data, ask=approval)
+
+
+def _redacted_spawn(spawn: Spawn, redactor: Redactor) -> Spawn:
+    items = [redactor.value(item) for item in spawn.items]
+    keys = masked_item_keys(spawn.keys, lambda _, key: redactor.text(key))
+    return replace(spawn, items=items, carry=spawn.carry and redactor.value(spawn.carry), keys=keys)
+
+
+def _redacted_error(error: StepError, redactor: Redactor) -> StepError:
+    texts = (redactor.text(str(text)) for text in (error.code, error.message, error.type, error.item))
+    code, message, kind, item = texts
+    # The coordinator cannot classify a redacted code, which may have been `outcome_unknown`.
+    in_doubt = True if error.in_doubt is None and code != str(error.code) else error.in_doubt
+    return replace(error, code=code, message=message, type=kind, item=item, in_doubt=in_doubt)

@@ -1,0 +1,79 @@
+"""A connection as one host has it, and the answers to where it may go."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Final
+
+from node.authorization.hosts import HostInvalid, normalize_host
+from node.worker.broker.access_broker import AccessSession
+from node.worker.connections.authorizer import EgressAuthorizer, format_endpoint_cached
+from node.worker.connections.virtual_addresses import LOCALHOST, LOOPBACK
+from node.worker.data_protection.redaction import Redactor, iter_encoded_forms, iter_secret_parts
+from node.worker.hosts.interfaces import ConnectionProvider, DecryptedConnection, HostFailed
+
+reached_max: Final = 256
+"""Different hosts and ports of one connection."""
+
+
+@dataclass(eq=False)
+class ConnectionHandle:
+    """`visit`: of who has used it last. `reached`: the checked addresses of each (host, port)."""
+
+    number: int
+    opened: DecryptedConnection
+    access_session: AccessSession
+    used_at: float = 0.0
+    users: int = 0
+    is_sent: bool = False
+    reached: dict[tuple[str, int], list[str]] = field(default_factory=dict)
+
+    @cached_property
+    def hidden(self) -> tuple[tuple[str, str], ...]:
+        """(name, text) of its secrets."""
+        opened = self.opened
+        return tuple(
+            part
+            for name in opened.secrets
+            for part in iter_secret_parts(f"{opened.name}.{name}", opened.fields.get(name))
+        )
+
+    @cached_property
+    def redactor(self) -> Redactor:
+        return Redactor(self.hidden)
+
+    @cached_property
+    def forms(self) -> dict[str, tuple[str, str]]:
+        """The same by their disguises."""
+        return {form: part for part in self.hidden for form in iter_encoded_forms(part[1])}
+
+    async def authorize_endpoint(
+        self, connections: ConnectionProvider, authorizer: EgressAuthorizer | None, given: str, port: int
+    ) -> list[str]:
+        """`gate`: behind a wall. That asks the rules too, but can give no reason. Raises ThaiyyalError."""
+        try:
+            host = normalize_host(given)
+            endpoint = format_endpoint_cached(host, port)
+        except HostInvalid as error:
+            raise HostFailed(str(error), code="address_refused", field="host", retryable=False) from None
+        if len(self.reached) >= reached_max and (host, port) not in self.reached:
+            text = f"the connection has asked for too many hosts (limit: reached_max={reached_max})"
+            raise HostFailed(text, code="address_refused", retryable=False)
+        session, step = self.access_session, self.access_session.kind.step_id
+        if authorizer is not None:
+            candidates = (host, LOCALHOST, LOOPBACK) if host in (LOCALHOST, LOOPBACK) else (host,)
+            if all(
+                authorizer.preliminary_verdict(session, step, each, port).answer != "yes"
+                for each in candidates
+            ):
+                authorizer.refuse(
+                    session, step, endpoint, authorizer.preliminary_verdict(session, step, host, port)
+                )
+        addresses = self.reached[host, port] = await connections.reach(self.opened, given, port)
+        return addresses if authorizer is None else []
+
+    def addresses_of(self, host: str, port: int) -> list[str] | None:
+        """For its wall, which cannot tell the names of the loopback apart."""
+        candidates = (LOCALHOST, LOOPBACK) if host in (LOCALHOST, LOOPBACK) else (host,)
+        return next((self.reached[each, port] for each in candidates if (each, port) in self.reached), None)

@@ -1,0 +1,97 @@
+"""Secrets that stray: a host has those of many connections, and may give one out in the call of another, or of none.
+
+They cannot be taken out as a call's own are. The password `postgres` of one connection would change the rows of
+another, and whoever may not use a connection could try a list of words, and see which one goes. So only whole ones are
+found, and one that is short enough to be a word, or to be guessed, only in errors and logs of those who may use it.
+"""
+
+from __future__ import annotations
+
+import heapq
+import sys
+from collections.abc import Callable, Iterator
+from typing import Final, Literal
+
+from node.worker.data_protection.redaction import iter_encoded_forms
+from thaiyyal.contract.serialization import pack
+
+SecretParts = tuple[tuple[str, str], ...]
+"""(name, text) of secrets."""
+
+LONG_CHARS_MIN: Final = 16
+tracked_secrets_max: Final = 1024
+"""Secrets that a host has had, and that are looked for in what it says for other connections: the newest."""
+_CHARS_MAX: Final = 512 * 1024  # of these together
+_SEARCHES_MAX: Final = 64  # in one body
+
+
+class SecretLeakDetector:
+    """Of one host. A search takes no longer for many secrets than for one."""
+
+    def __init__(self) -> None:
+        self._connections: dict[tuple[str, str], str] = {}  # by part, the oldest first
+        self._chars = 0
+        self._long = _Index("Q", width=8, stride=8)
+        self._short = _Index("I", width=4, stride=2)
+
+    def add(self, connection: str, parts: SecretParts) -> None:
+        """The host is given these."""
+        for part in parts:
+            if self._connections.pop(part, None) is None:
+                self._chars += len(part[1])
+                self._index_of(part).add(part)
+            self._connections[part] = connection
+        while len(self._connections) > tracked_secrets_max or self._chars > _CHARS_MAX:
+            del self._connections[oldest := next(iter(self._connections))]
+            self._chars -= len(oldest[1])
+            self._index_of(oldest).remove(oldest)
+
+    def long_in(self, packed: bytes, own: SecretParts) -> SecretParts:
+        """But for `own`, which were added."""
+        return self._long.found_in(packed, own) if len(self._connections) > len(own) else ()
+
+    def short_in(self, packed: bytes, own: SecretParts, may_use: Callable[[str], bool]) -> SecretParts:
+        """The same of the connections with such names."""
+        found = self._short.found_in(packed, own) if len(self._connections) > len(own) else ()
+        return tuple(part for part in found if may_use(self._connections[part]))
+
+    def _index_of(self, part: tuple[str, str]) -> _Index:
+        return self._long if len(part[1]) >= LONG_CHARS_MIN else self._short
+
+
+class _Index:
+    """Wherever a form stands, one of its last `stride` words of `width` bytes begins at a multiple of `stride`."""
+
+    def __init__(self, code: Literal["Q", "I"], *, width: int, stride: int) -> None:
+        self._code: Final = code
+        self._width = width
+        self._stride = stride
+        self._forms: dict[int, list[tuple[bytes, tuple[str, str]]]] = {}  # by word
+
+    def add(self, part: tuple[str, str]) -> None:
+        for word, form in self._words_of(part[1]):
+            self._forms.setdefault(word, []).append((form, part))
+
+    def remove(self, part: tuple[str, str]) -> None:
+        for word in {word for word, _ in self._words_of(part[1])}:
+            if others := [each for each in self._forms.pop(word) if each[1] != part]:
+                self._forms[word] = others
+
+    def found_in(self, packed: bytes, own: SecretParts) -> SecretParts:
+        words: set[int] = set()
+        for start in range(0, self._width, self._stride) if self._forms else ():
+            view = memoryview(packed)[start:]
+            words |= self._forms.keys() & view[: len(view) - len(view) % self._width].cast(self._code)
+        if not words:
+            return ()
+        texts = {text for _, text in own}
+        likely = {form: part for word in words for form, part in self._forms[word] if part[1] not in texts}
+        searched = heapq.nsmallest(_SEARCHES_MAX, likely, key=len)
+        return tuple(sorted({likely[form] for form in searched if form in packed}))
+
+    def _words_of(self, secret: str) -> Iterator[tuple[int, bytes]]:
+        forms = set(iter_encoded_forms(secret))
+        in_files = {each.encode("utf-8", "surrogatepass") for each in forms}
+        for form in in_files | {pack(each)[1:-1] for each in forms}:
+            for end in range(len(form), len(form) - self._stride, -1):
+                yield int.from_bytes(form[end - self._width : end], sys.byteorder), form

@@ -1,0 +1,319 @@
+"""The hosts of one node, and what features ask of them. Without a host nothing runs here, not even a timer."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import itertools
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from node import clocks
+from node.errors import ThaiyyalError
+from node.language.packages.descriptions import PackageDescription
+from node.worker.broker.access_broker import AccessBroker, AccessSession
+from node.worker.hosts.connection_handle import ConnectionHandle
+from node.worker.hosts.eviction import HostSlot, choose_hosts_to_evict
+from node.worker.hosts.host import HostKey, PackageHost
+from node.worker.hosts.interfaces import (
+    ConnectionProvider,
+    DecryptedConnection,
+    HostFailed,
+    PackageProvider,
+    PackageTrigger,
+    TriggerEventStream,
+    TriggerReadOptions,
+)
+from node.worker.hosts.operations import HostOperation, HostTriggerReader
+from node.worker.messages import WAITING_FOR_HOST_SLOT, SegmentKind, Task, TaskFrame
+from node.worker.sandbox.builder import SandboxBuilder
+from node.worker.sandbox.profiles import SandboxWorkload, sandbox_policy_for, sandbox_profile_for
+from node.worker.sandbox.socket_handoff import ports_max
+from node.worker.settings import WorkerSettings
+from thaiyyal.contract.invocation import partition_chars_max
+
+readings_max: Final = 32
+"""Triggers, or partitions of them, in one host. Three quarters of a node's hosts may read triggers."""
+silent_s_max: Final = 60.0
+"""A host that reads triggers and answers nothing for so long is ended."""
+CHECK_INTERVAL_S: Final = 1.0
+CONNECTION_TEST_STEP: Final = "test"
+"""To the rules, the test of a connection is a step of this name in a workflow that was sent along."""
+
+
+class VaultFollower(Protocol):
+    """A node.cluster.vault_rows.VaultRows."""
+
+    def is_behind(self, tenant: str) -> bool: ...
+
+    async def catch_up(self, tenant: str) -> None: ...
+
+
+class HostManager:
+    """Coroutines raise HostFailed, or another ThaiyyalError."""
+
+    packages: PackageProvider
+    connections: ConnectionProvider
+    get_sandbox: Callable[[], SandboxBuilder]  # of the pool; raises OSError where there is none
+
+    def __init__(self, settings: WorkerSettings, access_broker: AccessBroker, vault: VaultFollower) -> None:
+        self.settings = settings
+        self.access_broker = access_broker
+        self.on_forgotten: Callable[[str], None] = lambda pin: None
+        self.started = 0
+        self._vault = vault
+        self._all: list[PackageHost] = []  # in the order in which they were wanted
+        self._serving: dict[HostKey, PackageHost] = {}
+        self._describe_groups = itertools.count(-1, -1)
+        self._timer: asyncio.Handle | None = None
+        self._reconciled = asyncio.Event()
+        self._is_closed = False
+
+    def use_packages(self, packages: PackageProvider) -> None:
+        """Before the first host is wanted."""
+        self.packages = packages
+
+    def use_connections(self, connections: ConnectionProvider) -> None:
+        """The same."""
+        self.connections = connections
+
+    def pids(self) -> list[int]:
+        """Of those that run."""
+        return [each.process.pid for each in self._all if each.process is not None and each.error is None]
+
+    # ---- for features
+
+    async def describe(self, folder: Path, name: str, version: str) -> PackageDescription:
+        """Try what is unpacked there in a host of its own."""
+        host = self.host_for(HostKey(f"{name}=={version}", "", None, next(self._describe_groups)), folder)
+        host.is_leaving = True
+        description = await HostOperation(host, None, None, "describe").result(dict[str, Any])
+        try:
+            return msgspec.json.decode(
+                msgspec.json.encode(description | {"name": name, "version": version}), type=PackageDescription
+            )
+        except (ValueError, msgspec.MsgspecError) as error:
+            raise HostFailed(f"what {name} says of itself cannot be read: {error}", retryable=False) from None
+
+    async def test(self, pin: str, connection: DecryptedConnection) -> str:
+        """Open it anew, and say what its `test` says."""
+        await self._catch_up(connection.tenant)
+        session = _standalone_session(connection.tenant, "", CONNECTION_TEST_STEP)
+        operation = HostOperation(
+            self.host_for(self.key_for(pin, session)), session, copy.copy(connection), "test"
+        )
+        return operation.output_filter.text(await operation.result(str))
+
+    async def partitions(self, source: PackageTrigger) -> list[str]:
+        """`[""]` of a trigger that has none."""
+        if not (await self.packages.described(source.pin)).triggers[source.trigger].has_partitions:
+            return [""]
+        session = _standalone_session(source.tenant, source.workflow, source.trigger)
+        key, opened = await self._resolve_source(source, session)
+        host = self._serving.get(key._replace(group=1))
+        host = self.host_for(key) if host is None or host.is_leaving else host
+        operation = HostOperation(host, session, opened, "partitions", source.trigger, source.fields)
+        names = [
+            name[:partition_chars_max].encode(errors="replace").decode()
+            for name in await operation.result(list[str])
+        ]
+        operation.output_filter.check_storable("the name of a partition", "\n".join(names), source.fields)
+        return names
+
+    @contextlib.asynccontextmanager
+    async def read(
+        self, source: PackageTrigger, options: TriggerReadOptions
+    ) -> AsyncIterator[TriggerEventStream]:
+        """It fails with `connection_changed` when its connection does, or the rules about it."""
+        session = _standalone_session(source.tenant, source.workflow, source.trigger)
+        key, opened = await self._resolve_source(source, session)
+        reading = HostTriggerReader(self._reader_for(key), session, opened, source, options)
+
+        async def follow() -> None:
+            while True:
+                await asyncio.sleep(CHECK_INTERVAL_S)
+                try:
+                    if await self._resolve_source(source, session) != (key, opened):
+                        raise HostFailed(
+                            "the connection, or the rules, have changed", code="connection_changed"
+                        )
+                except ThaiyyalError as error:
+                    reading.fail(HostFailed(error.message, code=error.code))
+                    return
+
+        following = asyncio.create_task(follow(), name=f"trigger {source.trigger}")
+        try:
+            yield reading
+        finally:
+            following.cancel()
+            await reading.close()
+
+    async def forget(self, pin: str) -> None:
+        """Returns when its hosts are gone."""
+        self.on_forgotten(pin)
+        await self._end([each for each in self._all if each.key.pin == pin and each.key.group >= 0])
+
+    async def close(self) -> None:
+        """The same for all, and for good. Idempotent."""
+        self._is_closed = True
+        await self._end(list(self._all))
+
+    async def _catch_up(self, tenant: str) -> None:
+        if self._vault.is_behind(tenant):
+            await self._vault.catch_up(tenant)
+
+    async def _resolve_source(
+        self, source: PackageTrigger, session: AccessSession
+    ) -> tuple[HostKey, DecryptedConnection | None]:
+        described = (await self.packages.described(source.pin)).triggers[source.trigger]
+        await self._catch_up(source.tenant)
+        name = source.fields.get("connection")
+        return self.key_for(source.pin, session), self.authorized_connection(
+            session, name, described.connection
+        ) if name else None
+
+    # ---- who needs which
+
+    def key_for(self, pin: str, session: AccessSession) -> HostKey:
+        """By the rules as they are. Raises HostFailed."""
+        policy = sandbox_policy_for(self.access_broker, session.tenant)
+        if policy is None:
+            return HostKey(pin, session.tenant, None)
+        rights = sandbox_profile_for(
+            policy, SandboxWorkload(session.tenant, session.workflow, (session.kind.step_id,), "", "")
+        ).rights
+        if len(rights.ports) > ports_max:
+            text = f"the rules name {len(rights.ports)} ports for the step (limit: ports_max={ports_max})"
+            raise HostFailed(text, code="host_not_started", retryable=False)
+        return HostKey(pin, session.tenant, rights)
+
+    def authorized_connection(self, session: AccessSession, name: str, type_name: str) -> DecryptedConnection:
+        """If it is of that type, and the rules let the step use it. Raises ThaiyyalError."""
+        self.access_broker.check(session, session.kind.step_id, "use", name)
+        found = self.connections.opened(session.tenant, name)
+        if found.type != type_name:
+            text = f"the connection {name} is of type {found.type}; name one of type {type_name}"
+            raise HostFailed(text, code="connection_missing", retryable=False)
+        return found
+
+    def host_for(self, key: HostKey, folder: Path | None = None) -> PackageHost:
+        """To be leased in this turn of the loop. Raises HostFailed."""
+        host = self._serving.get(key)
+        if host is not None and not host.is_leaving:
+            return host
+        if self._is_closed:
+            raise HostFailed("the node stops", code="host_not_started")
+        host = self._serving[key] = PackageHost(key, self)
+        self._all.append(host)
+        host.run(self._find_folder(host, folder))
+        return host
+
+    def _reader_for(self, key: HostKey) -> PackageHost:
+        """Triggers have hosts of their own: they never make room, and no step that hangs ends them."""
+        most = max(self.settings.hosts_max * 3 // 4, 1)
+        readers = {
+            each.group: host
+            for each, host in self._serving.items()
+            if each._replace(group=0) == key and not host.is_leaving and _readings(host)
+        }
+        for host in readers.values():
+            if _readings(host) < readings_max:
+                return host
+        if sum(_readings(each) > 0 for each in self._all) >= most:
+            text = (
+                f"{most} hosts of this node read triggers, {readings_max} each (limit: hosts_max); add a node"
+            )
+            raise HostFailed(text, code="host_not_started")
+        group = next(each for each in itertools.count(1) if each not in readers)
+        return self.host_for(key._replace(group=group))
+
+    async def _find_folder(self, host: PackageHost, folder: Path | None) -> None:
+        try:
+            host.folder = folder or await self.packages.folder(host.key.pin)
+        except (ThaiyyalError, OSError) as error:
+            host.fail_start(str(error), "package_missing")
+        self.schedule_reconcile()
+
+    # ---- places
+
+    def schedule_reconcile(self) -> None:
+        """Something has changed."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_soon(self._reconcile)
+
+    def _reconcile(self) -> None:
+        self._all = [each for each in self._all if each.error is None]
+        self._serving = {key: each for key, each in self._serving.items() if not each.is_leaving}
+        self._timer = (
+            asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._reconcile) if self._all else None
+        )
+        self._reconciled.set()
+        settings, now = self.settings, clocks.awake()
+        running = [each for each in self._all if each.process is not None]
+        waiting = [each for each in self._all if each.process is None and each.folder and each.leases]
+        free = max(settings.hosts_max - len(running), 0)
+        for host in waiting[:free]:
+            self.started += 1
+            host.start(self.get_sandbox)
+        for lease in (lease for host in waiting[free:] for lease in host.leases.values()):
+            if lease.access_session is not None:
+                lease.access_session.wait(
+                    lease,
+                    f"{WAITING_FOR_HOST_SLOT} (limit: hosts_max={settings.hosts_max})",
+                )
+        slots = [_slot_of(each) for each in running]
+        for at in choose_hosts_to_evict(
+            slots, waiting=len(waiting[free:]), idle_s=settings.host_idle_s, now=now
+        ):
+            running[at].is_leaving, running[at].eviction_requested_at = True, now
+        for host in list(self._all):
+            if host.error is None and not host.is_ending:
+                self._maintain(host, now)
+
+    def _maintain(self, host: PackageHost, now: float) -> None:
+        if not host.leases and (host.is_leaving or host.process is None):
+            host.end()
+        elif host.is_ready:
+            host.release_handles(
+                lambda handle: now - handle.used_at < self.settings.host_idle_s and self._is_current(handle)
+            )
+            if host.key.group > 0:
+                host.check_liveness(now, silent_s_max)
+
+    def _is_current(self, handle: ConnectionHandle) -> bool:
+        try:
+            return self.connections.opened(handle.opened.tenant, handle.opened.name) is handle.opened
+        except ThaiyyalError:
+            return False
+
+    async def _end(self, hosts: list[PackageHost]) -> None:
+        for host in hosts:
+            if host.error is None and not host.is_ending:
+                host.end()
+        while any(host in self._all for host in hosts):
+            self._reconciled.clear()
+            await self._reconciled.wait()
+
+
+def _readings(host: PackageHost) -> int:
+    return sum(isinstance(each, HostTriggerReader) for each in host.leases.values()) if host.key.group else 0
+
+
+def _slot_of(host: PackageHost) -> HostSlot:
+    if host.is_leaving:
+        return HostSlot("finishing" if host.leases else "leaving", host.eviction_requested_at)
+    if not host.is_ready or _readings(host):
+        return HostSlot("stays", 0.0)
+    return HostSlot("busy", host.ready_at) if host.leases else HostSlot("idle", host.used_at)
+
+
+def _standalone_session(tenant: str, workflow: str, step: str) -> AccessSession:
+    """For what comes to the door as a step does, and is of no execution."""
+    task = Task("", 0, (), 1, b"", {}, None, None, None, None, "", None)
+    kind = SegmentKind(True, step, step, 1, 2, python_steps=(step,))
+    return AccessSession(TaskFrame(task, "read", tenant, workflow), ("", 0, (), 1), kind)

@@ -1,0 +1,116 @@
+"""Inside a runner: what makes the requests of `http` steps, and takes them to the door of the node.
+
+Under `connect` rules, and by a tenant's connection, the door is asked before each hop. Else it is only told, and
+nobody waits.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
+
+from node.errors import NotFound
+from node.language import errors
+from node.language.steps.base import HttpFailed, HttpRequest, HttpResponse, NamedClient
+from node.language.steps.url_rules import UrlRefused
+from node.telemetry.trace_ids import traceparent, tracestate
+from node.worker.http_steps.proxies import Proxies
+from node.worker.messages import access_hint_chars_max
+from node.worker.python_steps.user_steps import current_attempt, trace_of
+from node.worker.runtime.attempts import RunningAttempt
+from thaiyyal.step_types import StepFailed
+
+if TYPE_CHECKING:
+    from node.worker.http_steps.client import AiohttpClient
+
+
+class LazyHttpClient:
+    """The client of the http step, made with the first request: aiohttp takes 10 MB that other runners need not pay."""
+
+    def __init__(self, proxies: Proxies, *, is_sandboxed: bool = False) -> None:
+        self._client: AiohttpClient | None = None
+        self._proxies = proxies
+        self._is_sandboxed = is_sandboxed
+
+    async def __call__(self, request: HttpRequest) -> HttpResponse:
+        attempt = current_attempt.get()
+        assert isinstance(attempt, RunningAttempt), "a runner has no others"
+        attempt.calls += 1
+        attempt.step = attempt.kind.http_step
+        if self._client is None:
+            from node.worker.http_steps.client import AiohttpClient
+
+            self._client = AiohttpClient(proxies=self._proxies, is_sandboxed=self._is_sandboxed)
+        trace = trace_of(attempt)
+        if trace:
+            trace_headers = {"traceparent": traceparent(trace), "tracestate": tracestate(trace)}
+            headers = {**request.headers, **{name: text for name, text in trace_headers.items() if text}}
+            request = replace(request, headers=headers)
+        response: HttpResponse | None = None
+        try:
+            if request.connection:
+                response = await _send_with_connection(self._client, request, attempt)
+            else:
+                response = await self._client(
+                    request,
+                    partial(_authorize_egress if attempt.has_egress_policy else _report_egress, attempt),
+                )
+            return response
+        finally:
+            if trace:
+                attempt.report_request(request, response)
+
+
+async def fetch_http_connection(step: str, name: str) -> NamedClient | None:
+    """See `Services.ask_client`."""
+    attempt = current_attempt.get()
+    assert isinstance(attempt, RunningAttempt), "a runner has no others"
+    try:
+        base_url, headers, secrets = await attempt.await_answer(step, "client", name)
+    except StepFailed as error:
+        if error.code in ("connection_missing", NotFound.code):
+            return None
+        raise errors.StepFailed(error.message, code=error.code, retryable=error.retryable) from None
+    attempt.hide(name, secrets)
+    return NamedClient(base_url, headers)
+
+
+async def _send_with_connection(
+    client: AiohttpClient, request: HttpRequest, attempt: RunningAttempt
+) -> HttpResponse:
+    """The node hears how it has fared, for the connection's last error."""
+    try:
+        response = await client(request, partial(_authorize_egress, attempt))
+    except HttpFailed as error:
+        if error.retryable:
+            await _report_status(attempt, "")
+        raise
+    await _report_status(attempt, str(response.status))
+    return response
+
+
+async def _report_status(attempt: RunningAttempt, status: str) -> None:
+    with suppress(StepFailed):
+        await attempt.await_answer(attempt.step, "fared", status)
+
+
+async def _report_egress(attempt: RunningAttempt, scheme: str, host: str, port: int) -> None:
+    if len(host) <= access_hint_chars_max and port:
+        attempt.report_seen("connect", host, port)
+
+
+async def _authorize_egress(attempt: RunningAttempt, scheme: str, host: str, port: int) -> list[str]:
+    """An `Admit`; the codes are those of connections/gate.py."""
+    origin = f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+    try:
+        addresses: list[str] = await attempt.await_answer(attempt.step, "connect", origin)
+    except StepFailed as error:
+        if error.code == "address_refused":
+            raise UrlRefused(error.message) from None
+        if error.code == "unreachable":
+            raise OSError(f"dial tcp: {error.message}") from None
+        raise HttpFailed(error.message, retryable=error.retryable, code=error.code) from None
+    attempt.record_connection(host)
+    return addresses

@@ -1,0 +1,79 @@
+"""Inside a runner: the certificates of one call of a step. Their private key is made here, and stays here."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from thaiyyal.contract.certificates import FOLDER_PREFIX, StepCertificate
+
+_STALE_AFTER_S: Final = 600.0
+"""No certificate lasts half as long."""
+
+
+class StepCertificateSet:
+    """All of one call are for one key. `request` (PEM) has its public half."""
+
+    def __init__(self, hide: Callable[[str, str], None]) -> None:
+        key, pem = ec.generate_private_key(ec.SECP256R1()), serialization.Encoding.PEM
+        request = (
+            x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
+        )
+        self.request = request.public_bytes(pem).decode()
+        self._key = key.private_bytes(
+            pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        ).decode()
+        self._issued: deque[StepCertificate] = deque()
+        self._is_closed = False
+        self._lock = threading.Lock()
+        for line in self._key.splitlines()[1:-1]:  # the frame is like that of any certificate
+            hide("key", line)
+        _remove_stale_files()
+
+    def add_issued(self, certificate: str, authorities: str) -> StepCertificate:
+        """What the door has answered, as the step gets it."""
+        read = x509.load_pem_x509_certificate(certificate.encode())
+        made = StepCertificate(
+            spiffe_id=read.extensions.get_extension_for_class(x509.SubjectAlternativeName).value[0].value,
+            certificate_pem=certificate,
+            key_pem=self._key,
+            authorities_pem=authorities,
+            expires_at=read.not_valid_after_utc,
+        )
+        with self._lock:
+            while self._issued and self._issued[0].expires_at < read.not_valid_before_utc:
+                self._issued.popleft().close()
+            self._issued.append(made)
+            if self._is_closed:  # a thread of the step has outlived it
+                made.close()
+        return made
+
+    def close(self) -> None:
+        """The step has returned."""
+        with self._lock:
+            self._is_closed = True
+            for each in self._issued:
+                each.close()
+
+
+@cache
+def _remove_stale_files() -> None:
+    """Files of runners that were killed; once in the life of this one."""
+    for folder in Path(tempfile.gettempdir()).glob(f"{FOLDER_PREFIX}*"):
+        with suppress(OSError):
+            found = folder.lstat()
+            if found.st_uid == os.geteuid() and time.time() - found.st_mtime > _STALE_AFTER_S:
+                shutil.rmtree(folder)

@@ -1,0 +1,531 @@
+"""User-registered functions as step types of the language: loading, calling, and the context that they are given.
+
+The node loads the same modules as its runners, to know names and effects when it validates a workflow; it never calls
+the functions. Values cross the border in plain Python, as its json module would read them: a number without a fraction
+is an int, any other a float; what the language keeps in carriers of its own (json.Number, opaque containers) arrives
+as numbers, lists and dicts; files are `bytes` that know their type and name. All are copies, so a function may change
+what it is given. A result is taken as JSON data: numbers become float64, except integers that float64 may not hold.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import threading
+import traceback
+from collections.abc import Collection, Mapping, Sequence
+from contextvars import ContextVar
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from node.errors import NotFound
+from node.language import codec
+from node.language.errors import StepFailed
+from node.language.messages import Task, try_number_of
+from node.language.packages.step_data import code_fields
+from node.language.steps.base import RunState, Services, Step, StepParameters, StepType
+from node.language.steps.registry import LEVEL1
+from node.language.v2.step_types import LEVEL2, OVERRIDABLE_TYPES, SHAPES
+from node.language.values import (
+    INTEGER_DIGITS_MAX,
+    INTEGER_EXACT_MAX,
+    Bytes,
+    Int64,
+    JsonNumber,
+    MapSlice,
+    SliceMap,
+    StringPtr,
+    StringSlice,
+    Value,
+    normalize_integer,
+)
+from node.telemetry.trace_ids import step_span, traceparent, tracestate, with_parent_span
+from node.worker.messages import BrokerRequestKind, Stream
+from node.worker.python_steps.user_modules import import_user_module
+from node.worker.runtime.broker_client import BrokerRequestFailed
+from node.worker.runtime.zombie_reaper import exit_if_forked
+from thaiyyal.contract.introspection import describe_step
+from thaiyyal.files import File
+from thaiyyal.step_types import StepFailed as UserStepFailed
+from thaiyyal.step_types import StepTypeError, UserStepType, registered
+
+if TYPE_CHECKING:
+    from node.worker.python_steps.certificates import StepCertificateSet
+    from thaiyyal.contract.certificates import StepCertificate
+
+_certificates_lock: Final = threading.Lock()
+
+TRACEBACK_LINES_MAX: Final = 40
+
+
+BUILTIN_NAMES: Final = frozenset({*LEVEL1, *LEVEL2, *SHAPES}) - OVERRIDABLE_TYPES
+"""Names that no module may take: the step types of both levels of the language, but for those that give way."""
+
+
+class StepTypesInvalid(Exception):
+    """A module with step types cannot be used; the text names it and says why."""
+
+
+class CurrentAttempt(Protocol):
+    """The attempt that runs now, as the functions of this file see it; the runner sets `current_attempt`."""
+
+    task: Task
+    cancelled: bool
+    step: str  # the one that runs now, of those in the segment
+
+    def ask(self, step: str, what: BrokerRequestKind, thing: str) -> Any: ...
+
+    async def await_answer(self, step: str, what: BrokerRequestKind, thing: str) -> Any: ...
+
+    def secret(self, step: str, name: str) -> Any: ...
+
+    async def await_secret(self, step: str, name: str) -> Any: ...
+
+    def hide(self, name: str, value: Any) -> None: ...
+
+    def hide_token(self, token: str) -> None: ...
+
+    def last_heartbeat(self) -> bytes | None: ...
+
+    def report_heartbeat(self, details: bytes) -> None: ...
+
+    def report_metered(self, name: str, amount: float) -> None: ...
+
+    def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None: ...
+
+
+current_attempt: ContextVar[CurrentAttempt] = ContextVar("current_attempt")
+
+
+def trace_of(attempt: CurrentAttempt) -> str:
+    """Of which its present step tells those whom it asks; "" when nobody traces."""
+    task = attempt.task
+    return with_parent_span(task.trace, step_span(task, attempt.step)) if task.trace else ""
+
+
+async def fetch_step_secret(step: str, name: str) -> Any:
+    """See `Services.ask_secret`."""
+    try:
+        return from_result(await current_attempt.get().await_secret(step, name), name)
+    except UserStepFailed as error:
+        if error.code == NotFound.code:
+            return None
+        raise StepFailed(error.message, code=error.code, retryable=error.retryable) from None
+
+
+def load_step_types(
+    modules: Sequence[str], *, builtin: Collection[str] = BUILTIN_NAMES
+) -> dict[str, StepType]:
+    """Import the modules and return all step types registered so far.
+
+    Raises StepTypesInvalid when a module does not import, registers wrongly, or takes the name of a built-in type.
+    """
+    for module in modules:
+        if module.endswith(".py") or "/" in module:
+            raise StepTypesInvalid(
+                f"--load takes the name of a module, as in `import {_module_name(module)}`"
+            )
+        try:
+            import_user_module(module)
+        except StepTypeError as error:
+            raise StepTypesInvalid(f"module {module}: {error}") from error
+        except ModuleNotFoundError as error:
+            if error.name is not None and f"{module}.".startswith(f"{error.name}."):
+                raise StepTypesInvalid(
+                    f"there is no module {module} on the import path (--load {module})"
+                ) from error
+            raise StepTypesInvalid(_import_failed(module, error)) from error
+        except (Exception, SystemExit) as error:
+            raise StepTypesInvalid(_import_failed(module, error)) from error
+    for name, declared in registered().items():
+        if name in builtin:
+            raise StepTypesInvalid(
+                f"{declared.function.__module__} registers a step type {name}, which is built in; choose another name"
+            )
+    return {name: adapt(declared) for name, declared in registered().items()}
+
+
+def _module_name(path: str) -> str:
+    return path.removesuffix(".py").strip("./").replace("/", ".")
+
+
+def _import_failed(module: str, error: BaseException) -> str:
+    frames = traceback.extract_tb(error.__traceback__)
+    location = f" ({frames[-1].filename}:{frames[-1].lineno})" if frames else ""
+    return f"module {module} does not load: {type(error).__name__}: {error}{location}"
+
+
+def adapt(declared: UserStepType) -> StepType:
+    """The step type of the language that calls the function."""
+    return StepType(
+        name=declared.name,
+        fields=(),
+        effect=declared.effect,
+        run=_async_run(declared) if declared.is_async else _sync_run(declared),
+        check=_field_check(declared) if declared.fields_required else None,
+        needs_data=False,
+        parameters=_parameters(declared),
+    )
+
+
+def _parameters(declared: UserStepType) -> StepParameters:
+    """What validation knows of the function. Through its context it may see all inputs, and all fields."""
+    described = describe_step(declared)
+    takes_all = declared.takes_others or declared.takes_input == "all" or declared.takes_context
+    return StepParameters(
+        inputs="all" if takes_all else declared.takes_input,
+        input_field=declared.input_field,
+        input_optional=declared.input_optional or declared.takes_input != "first",
+        fields=declared.fields_named,
+        others=declared.takes_fields or declared.takes_context,
+        required=declared.fields_required,
+        schema=described["schema"],
+        result=described["result"],
+        code=code_fields(described["schema"]),
+        repeatable=declared.repeatable,
+    )
+
+
+def _field_check(declared: UserStepType) -> Any:
+    def check(data: Mapping[str, Any]) -> None:
+        missing = declared.missing_fields(data)
+        if missing:
+            raise ValueError(f"step type {declared.name} needs {', '.join(missing)} in the step's data")
+
+    return check
+
+
+def _sync_run(declared: UserStepType) -> Any:
+    takes_context = declared.takes_context
+    origin = f"step type {declared.name}"
+
+    def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        given = [to_plain(value) for value in inputs]
+        data = {name: to_plain(value) for name, value in step.data.items()} if step.data else {}
+        attempt = current_attempt.get()
+        attempt.step = step.id
+        context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
+        pid = os.getpid()
+        try:
+            result = declared.call(given, data, context)
+        except (Exception, SystemExit) as error:
+            exit_if_forked(pid, error)
+            raise _to_step_failure(error) from error
+        finally:
+            if context is not None:
+                context.close()
+        exit_if_forked(pid, None)
+        return from_result(result, origin)
+
+    return run
+
+
+def _async_run(declared: UserStepType) -> Any:
+    takes_context = declared.takes_context
+    origin = f"step type {declared.name}"
+
+    async def run(step: Step, inputs: Sequence[Value], state: RunState, services: Services) -> Value:
+        given = [to_plain(value) for value in inputs]
+        data = {name: to_plain(value) for name, value in step.data.items()} if step.data else {}
+        attempt = current_attempt.get()
+        attempt.step = step.id
+        context = RunnerStepContext(step.id, given, data, attempt) if takes_context else None
+        pid = os.getpid()
+        try:
+            result = await declared.call(given, data, context)
+        except asyncio.CancelledError:
+            raise
+        except (Exception, SystemExit) as error:
+            exit_if_forked(pid, error)
+            raise _to_step_failure(error) from error
+        finally:
+            if context is not None:
+                context.close()
+        exit_if_forked(pid, None)
+        return from_result(result, origin)
+
+    return run
+
+
+def _to_step_failure(error: BaseException) -> StepFailed:
+    """The language's error for what a function raised; the traceback goes to the attempt's log."""
+    if isinstance(error, UserStepFailed):
+        # An error that `ctx` raised is not the step's own report, and the step may have written before it.
+        in_doubt = True if isinstance(error, BrokerRequestFailed) else None
+        return StepFailed(
+            error.message,
+            code=error.code,
+            retryable=error.retryable,
+            type="StepFailed",
+            retry_after_s=error.retry_after_s,
+            in_doubt=in_doubt,
+        )
+    if isinstance(error, StepFailed):
+        return error
+    kind = type(error).__name__
+    if isinstance(error, MemoryError):
+        return StepFailed("the step ran out of memory", code="out_of_memory", type=kind)
+    trace = error.__traceback__
+    while trace is not None and trace.tb_frame.f_code.co_filename in _OUR_FILES:
+        trace = trace.tb_next  # the user's own frames are what helps
+    lines = traceback.format_exception(type(error), error, trace)
+    text = "".join(lines).rstrip().split("\n")[-TRACEBACK_LINES_MAX:]
+    current_attempt.get().report_log("stderr", "\n".join(text), {})
+    message = str(error)
+    return StepFailed(f"{kind}: {message}" if message else kind, code="step_failed", type=kind, in_doubt=True)
+
+
+_OUR_FILES: Final = (__file__, UserStepType.call.__code__.co_filename)
+
+
+class RunnerStepContext:
+    """The StepContext of one call. See thaiyyal.step_types for what its members promise."""
+
+    __slots__ = ("_attempt", "_certificates", "_data", "_inputs", "_step_id")
+
+    def __init__(
+        self, step_id: str, inputs: Sequence[Any], data: Mapping[str, Any], attempt: CurrentAttempt
+    ) -> None:
+        self._step_id = step_id
+        self._inputs = inputs
+        self._data = data
+        self._attempt = attempt
+        self._certificates: StepCertificateSet | None = None
+
+    @property
+    def step_id(self) -> str:
+        return self._step_id
+
+    @property
+    def inputs(self) -> Sequence[Any]:
+        return self._inputs
+
+    @property
+    def data(self) -> Mapping[str, Any]:
+        return self._data
+
+    @property
+    def execution_id(self) -> str:
+        return self._attempt.task.execution_id
+
+    @property
+    def attempt(self) -> int:
+        return try_number_of(self._attempt.task.attempt)
+
+    @property
+    def idempotency_key(self) -> str:
+        return self._attempt.task.idempotency_key
+
+    @property
+    def traceparent(self) -> str:
+        return traceparent(trace_of(self._attempt))
+
+    @property
+    def tracestate(self) -> str:
+        return tracestate(trace_of(self._attempt))
+
+    @property
+    def heartbeat_details(self) -> Any:
+        details = self._attempt.last_heartbeat()
+        return None if details is None else to_plain(codec.decode(details))
+
+    @property
+    def cancelled(self) -> bool:
+        return self._attempt.cancelled
+
+    def heartbeat(self, details: Any = None) -> None:
+        """Raises StepFailed (of the language) when `details` are no value."""
+        self._attempt.report_heartbeat(codec.encode(from_result(details, "heartbeat")))
+
+    def log(self, message: str, /, **fields: Any) -> None:
+        self._attempt.report_log("log", str(message), fields)
+
+    def meter(self, name: str, amount: float) -> None:
+        self._attempt.report_metered(name, amount)
+
+    def secret(self, name: str, /) -> Any:
+        return self._attempt.secret(self._step_id, str(name))
+
+    async def asecret(self, name: str, /) -> Any:
+        return await self._attempt.await_secret(self._step_id, str(name))
+
+    def token(self, audience: str, /) -> str:
+        return self._redact_token(self._attempt.ask(self._step_id, "token", _audience(audience)))
+
+    async def atoken(self, audience: str, /) -> str:
+        return self._redact_token(
+            await self._attempt.await_answer(self._step_id, "token", _audience(audience))
+        )
+
+    def _redact_token(self, token: str) -> str:
+        self._attempt.hide_token(token)
+        return token
+
+    def certificate(self) -> StepCertificate:
+        own = self._own_certificates()
+        return own.add_issued(*self._attempt.ask(self._step_id, "certificate", own.request))
+
+    async def acertificate(self) -> StepCertificate:
+        own = self._own_certificates()
+        return own.add_issued(*await self._attempt.await_answer(self._step_id, "certificate", own.request))
+
+    def _own_certificates(self) -> StepCertificateSet:
+        from node.worker.python_steps.certificates import (
+            StepCertificateSet,  # with a library that other runners do without
+        )
+
+        with _certificates_lock:
+            if self._certificates is None:
+                self._certificates = StepCertificateSet(self._attempt.hide)
+            return self._certificates
+
+    def close(self) -> None:
+        """The function has returned."""
+        if self._certificates is not None:
+            self._certificates.close()
+
+
+def _audience(given: object) -> str:
+    if not isinstance(given, str):
+        text = (
+            f"a token is for one audience, a text such as 'sts.amazonaws.com', not a {type(given).__name__}"
+        )
+        raise UserStepFailed(text, code="request_invalid", retryable=False)
+    return given.encode("utf-8", "backslashreplace").decode()
+
+
+def to_plain(value: Value) -> Any:
+    """A copy of the value in plain Python types, as a user's function gets it."""
+    kind = type(value)
+    if kind is float:
+        is_exact = value.is_integer() and -INTEGER_EXACT_MAX <= value <= INTEGER_EXACT_MAX
+        return int(value) if is_exact else value
+    if kind is str or value is None or kind is bool or kind is int:
+        return value
+    if kind is dict:
+        return {key: to_plain(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [to_plain(item) for item in value]
+    if kind is JsonNumber:
+        return _plain_number(value.text)
+    if kind is Int64:
+        return int(value)
+    if kind is SliceMap or kind is MapSlice or kind is StringSlice:
+        return to_plain(value.items)
+    if kind is StringPtr:
+        return value.value
+    if kind is Bytes:
+        return File(value.data, value.type, value.name)
+    return value
+
+
+def _plain_number(text: str) -> int | float:
+    try:
+        return int(text)
+    except ValueError:
+        return float(text)
+
+
+def from_result(value: Any, origin: str) -> Value:
+    """What a function returned, as a value of the language. Raises StepFailed that names `origin` and the place."""
+    kind = type(value)
+    if kind is float or value is None or kind is bool:
+        return value
+    try:
+        return _from_result(value, None)
+    except _UnsupportedValue as error:
+        raise StepFailed(
+            f"{origin}: the value cannot be passed on: {error}", code="result_not_encodable", retryable=False
+        ) from error
+    except RecursionError as error:
+        raise StepFailed(
+            f"{origin}: the value cannot be passed on: it is nested too deeply, or contains itself",
+            code="result_not_encodable",
+            retryable=False,
+        ) from error
+
+
+_ValuePath = tuple["_ValuePath", str | int] | None
+"""That of what holds a value, and its key or index there. A text would copy a long key for each value below it."""
+
+
+class _UnsupportedValue(Exception):
+    """The text says where in the result, and which type."""
+
+
+def _from_result(value: Any, location: _ValuePath) -> Value:
+    kind = type(value)
+    if kind is float or value is None or kind is bool:
+        return value
+    if kind is str:
+        return _text(value, location)
+    if kind is dict:
+        return {_key(key, location): _from_result(item, (location, key)) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_from_result(item, (location, index)) for index, item in enumerate(value)]
+    if isinstance(value, str):  # a subclass, such as an enum
+        return _text(str.__str__(value), location)
+    if isinstance(value, float):  # numpy's float64 is one
+        return float(value)
+    if isinstance(value, int):
+        return _number(int(value), location)
+    if isinstance(value, Mapping):
+        return {_key(key, location): _from_result(item, (location, key)) for key, item in value.items()}
+    if isinstance(value, datetime) and value.tzinfo is not None:
+        return value
+    if isinstance(value, bytes | bytearray | memoryview):
+        return Bytes(bytes(value), *[_label(value, name, location) for name in ("type", "name")])
+    raise _UnsupportedValue(_describe_unsupported(value, location))
+
+
+def _text(value: str, location: _ValuePath) -> str:
+    if not value.isascii():
+        try:
+            value.encode()
+        except UnicodeEncodeError as error:
+            raise _UnsupportedValue(
+                f"text that is not valid Unicode{_format_location(location)}: {error.reason}"
+            ) from error
+    return value
+
+
+def _number(value: int, location: _ValuePath) -> Value:
+    try:
+        return normalize_integer(value)
+    except OverflowError:
+        raise _UnsupportedValue(
+            f"an integer with more than {INTEGER_DIGITS_MAX} digits{_format_location(location)}"
+        ) from None
+
+
+def _label(value: Any, name: str, location: _ValuePath) -> str | None:
+    """What a File knows of itself beside its bytes."""
+    label = getattr(value, name, None)
+    return _text(label, location) if isinstance(label, str) else None
+
+
+def _key(key: Any, location: _ValuePath) -> str:
+    if isinstance(key, str):
+        return _text(str.__str__(key), location)
+    raise _UnsupportedValue(
+        f"a dict with a key of type {type(key).__name__}{_format_location(location)}; keys must be text"
+    )
+
+
+def _describe_unsupported(value: Any, location: _ValuePath) -> str:
+    if inspect.iscoroutine(value):
+        value.close()  # nobody will await it
+        return f"a coroutine{_format_location(location)}; declare the function with `async def`"
+    if isinstance(value, datetime):
+        return f"a datetime without a time zone{_format_location(location)}"
+    hint = "; make it a list" if isinstance(value, set | frozenset) else ""
+    return f"a value of type {type(value).__name__}{_format_location(location)}{hint}"
+
+
+def _format_location(location: _ValuePath) -> str:
+    path = ""
+    while location is not None:
+        location, last = location
+        path = (f"[{last}]" if isinstance(last, int) else f".{last}") + path
+    return f" at {path.lstrip('.')}" if path else ""

@@ -1,0 +1,331 @@
+"""The tasks of a pool that have a size, and their runners.
+
+    task ──► waits for room ──► its runner starts ──► runs ──► all its processes are gone ──► outcome
+
+A runner serves one attempt: no memory, child or file in memory of one step is there for the next to be charged with.
+The leader sends only what there is room for; what comes beyond that waits, first come first served, and so does what
+finds a runner starting on each processor. While a runner has its task, that is the pool's business, as with shared
+runners.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import resource
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from typing import Final
+
+import msgspec
+
+from node import clocks
+from node.language.messages import ResourceSize, Usage
+from node.language.policies.resources import fits, memory_text, size_text
+from node.worker.messages import FromRunner, SegmentResult, TaskHeartbeat, TaskOutcome
+from node.worker.resource_limits.dedicated_runner import DedicatedRunner
+from node.worker.resource_limits.limiter import MeasuredRunnerUsage, ResourceLimiter, RunnerLimits
+from node.worker.sandbox.profiles import SandboxProfile
+from node.worker.sandbox.runners import SandboxPool
+from node.worker.sandbox.sandboxed_runner import SandboxedRunner
+from node.worker.scheduling.dispatch import Dispatch
+from node.worker.settings import WorkerSettings
+from node.worker.supervision.child_process import LaunchSpec
+from node.worker.supervision.supervisor import LostRunner, RunnerSlot, SupervisorEvents, log_loss
+
+log = logging.getLogger("thaiyyal.worker")
+
+CHECK_INTERVAL_S: Final = 0.25
+_CLEANUP_RETRY_S: Final = 0.02  # between two looks at processes that were killed
+_PACKAGE_STEP_ERROR: Final = (
+    "steps of packages run in the host of their package, which they share: take `resources` out of the policy"
+)
+
+
+@dataclass(slots=True, eq=False)
+class LimitedRun:
+    """A runner that was started for a task, until its processes are gone."""
+
+    dispatch: Dispatch
+    limits: RunnerLimits
+    profile: SandboxProfile | None  # by the rules at its start; None: it has no wall
+    handle: DedicatedRunner | SandboxedRunner
+    is_waiting: bool = True  # the task waits for it to be ready
+    started_at: float = 0.0  # when it got the task
+    outcome: TaskOutcome | None = None  # that waits for the end of its processes
+
+
+class LimitedRunners:
+    """Owner of these runners, and of the tasks that wait for one."""
+
+    def __init__(
+        self,
+        settings: WorkerSettings,
+        limiter: ResourceLimiter,
+        sandboxes: SandboxPool,
+        pool: SupervisorEvents,
+        *,
+        shared: Callable[[], Iterable[RunnerSlot]],
+        assign: Callable[[RunnerSlot, list[Dispatch]], None],
+        finish: Callable[[Dispatch, TaskOutcome], None],
+        heartbeat: Callable[[TaskHeartbeat], None],
+    ) -> None:
+        """`shared`: all other runners. `heartbeat`: for tasks that wait for their runner, as they cannot give one."""
+        self.runners_started = self.runners_lost = 0
+        self.runs: Final[dict[Dispatch, LimitedRun]] = {}
+        self.waiting: Final[dict[Dispatch, ResourceSize]] = {}  # for room or their turn, longest wait first
+        self._settings = replace(settings, address_space_bytes_max=resource.RLIM_INFINITY)
+        self._limiter = limiter
+        self._sandboxes = sandboxes
+        self._pool = pool
+        self._shared = shared
+        self._assign = assign
+        self._finish = finish
+        self._heartbeat = heartbeat
+        self._run_by_runner: dict[RunnerSlot, LimitedRun] = {}
+        self._next_start_at = 0.0  # after a start that failed: its task may be back at once
+        self._is_closing = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._runner_exited = asyncio.Event()
+
+    async def close(self) -> None:
+        """End all runners, and wait until they are gone. Idempotent."""
+        self._is_closing = True
+        if self._timer is not None:
+            self._timer.cancel()
+        for run in self.runs.values():
+            run.handle.end()
+        while self.runs:
+            self._runner_exited.clear()
+            await self._runner_exited.wait()
+
+    def runners(self) -> list[RunnerSlot]:
+        """Those that start or end too."""
+        return list(self._run_by_runner)
+
+    # ---- tasks
+
+    def take(self, dispatch: Dispatch) -> None:
+        """Its plan is known, and it has its secrets. It waits here, or has its outcome."""
+        size, offered = dispatch.frame.size, self._limiter.offer.size
+        assert size is not None
+        assert dispatch.profile is not None
+        if dispatch.profile.kind.hosted is not None:
+            self._finish(
+                dispatch,
+                dispatch.failed(dispatch.error("plan_invalid", _PACKAGE_STEP_ERROR, retryable=False)),
+            )
+        elif not fits(size, offered):
+            reason = f"the step needs {size_text(size)}, and this node offers {size_text(offered)}"
+            self._finish(dispatch, dispatch.lost("not_taken", reason, started=False))
+        else:
+            self.waiting[dispatch] = size
+            self._start_what_fits()
+
+    def forget(self, dispatch: Dispatch) -> bool:
+        """The task waits here no more; False if it did not."""
+        if self.waiting.pop(dispatch, None) is not None:
+            return True
+        run = self.runs.get(dispatch)
+        if run is None or not run.is_waiting:
+            return False
+        run.is_waiting = False
+        return True
+
+    def needs_plan(self, plan_hash: bytes) -> bool:
+        """Is a runner yet to get it? Without it the task would need another one, and might never begin."""
+        waiting = (*self.waiting, *(run.dispatch for run in self.runs.values() if run.is_waiting))
+        return any(each.frame.task.plan_hash == plan_hash for each in waiting)
+
+    def has_ended(self, dispatch: Dispatch) -> bool:
+        """Does only the telling of its outcome wait?"""
+        run = self.runs.get(dispatch)
+        return run is not None and run.outcome is not None
+
+    def defer_outcome(self, dispatch: Dispatch, outcome: TaskOutcome) -> bool:
+        """True: the task has processes. They are ended, and then `finish` gets the outcome again."""
+        self.forget(dispatch)
+        run = self.runs.get(dispatch)
+        if run is not None:
+            run.outcome = outcome
+            run.handle.end()
+        return run is not None
+
+    # ---- starting
+
+    def _start_what_fits(self) -> None:
+        while self.waiting and not self._is_closing and clocks.awake() >= self._next_start_at:
+            dispatch, size = next(iter(self.waiting.items()))
+            starting = sum(run.is_waiting for run in self.runs.values())
+            if (
+                dispatch in self.runs
+                or starting >= self._limiter.starts_max
+                or not self._limiter.has_capacity(size)
+            ):
+                break
+            del self.waiting[dispatch]
+            profile = self._sandboxes.profile_for(dispatch)
+            if profile is None or not self._sandboxes.reject_if_unsupported(dispatch, profile):
+                try:
+                    self._start(dispatch, size, profile)
+                except OSError as error:
+                    self._finish(dispatch, self._start_failed(dispatch, str(error)))
+        if self._timer is None and (self.waiting or self.runs) and not self._is_closing:
+            self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
+
+    def _start(self, dispatch: Dispatch, size: ResourceSize, profile: SandboxProfile | None) -> None:
+        limits = self._limiter.reserve(size)
+        handle: DedicatedRunner | SandboxedRunner
+        try:
+            if profile is None:
+                handle = DedicatedRunner(
+                    limits.wrap_launch(LaunchSpec()),
+                    settings=self._settings,
+                    events=self,
+                    on_gone=self._on_exit,
+                )
+            else:
+                handle = self._sandboxes.start_dedicated(
+                    profile, self._settings, limits.wrap_launch, self, self._on_exit
+                )
+        except OSError:
+            limits.end(0)
+            self._limiter.release(limits)
+            raise
+        self.runs[dispatch] = self._run_by_runner[handle.runner] = LimitedRun(
+            dispatch, limits, profile, handle
+        )
+        self.runners_started += 1
+        self._deprioritize_shared()
+
+    def _start_failed(self, dispatch: Dispatch, why: str) -> TaskOutcome:
+        reason = f"no runner starts for a step with `resources`: {why}"
+        log.error("runner does not start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        self._next_start_at = clocks.awake() + self._settings.restart_delay_s_max
+        return dispatch.lost("not_taken", reason, started=False)
+
+    def _deprioritize_shared(self) -> None:
+        if self._limiter.groups is not None:
+            self._limiter.groups.deprioritize(each.process.pid for each in self._shared() if each.process)
+
+    def _tick(self) -> None:
+        self._timer = None
+        for dispatch in self.waiting:
+            self._heartbeat(TaskHeartbeat(*dispatch.key, None))
+        for run in self.runs.values():
+            if run.is_waiting:
+                self._heartbeat(TaskHeartbeat(*run.dispatch.key, None))
+            if isinstance(run.handle, SandboxedRunner):
+                run.handle.end_if_overdue(clocks.awake())
+        self._deprioritize_shared()
+        self._start_what_fits()
+
+    # ---- what runners say (SupervisorEvents)
+
+    def on_ready(self, runner: RunnerSlot) -> None:
+        run = self._run_by_runner[runner]
+        dispatch = run.dispatch
+        if not run.is_waiting or not runner.can_be_used:
+            return
+        if self._sandboxes.profile_for(dispatch) != run.profile:  # the rules have changed while it started
+            run.handle.end()
+            return
+        run.is_waiting = False
+        try:
+            run.limits.apply_cpu_limit()
+        except OSError as error:
+            self._finish(dispatch, self._start_failed(dispatch, str(error)))
+            return
+        if isinstance(run.handle, SandboxedRunner) and dispatch.access_session is not None:
+            run.handle.report_folder_access(dispatch.access_session)
+        self._assign(runner, [dispatch])
+        if runner.tasks:
+            run.started_at = clocks.awake()
+            self._heartbeat(TaskHeartbeat(*dispatch.key, None))
+        else:
+            run.handle.end()
+        self._start_what_fits()
+
+    def on_message(self, runner: RunnerSlot, message: FromRunner) -> None:
+        self._pool.on_message(runner, message)
+        run = self._run_by_runner[runner]
+        if not runner.tasks and not run.is_waiting:  # given back too: it comes again, for another runner
+            run.handle.end()
+
+    def on_garbage(self, runner: RunnerSlot, reason: str) -> None:
+        self._pool.on_garbage(runner, reason)
+
+    def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None:
+        self._pool.on_output(runner, stream, text)
+
+    def on_lost(self, lost: LostRunner) -> None:
+        self._pool.on_lost(lost)
+
+    # ---- the end
+
+    def _on_exit(self, handle: DedicatedRunner | SandboxedRunner, lost: LostRunner, failure: str) -> None:
+        run = self._run_by_runner[handle.runner]
+        self.on_lost(lost)  # its task is with no runner from here on
+        self._clean_up(run, lost, failure)
+
+    def _clean_up(self, run: LimitedRun, lost: LostRunner, failure: str) -> None:
+        measured = run.limits.end(lost.pid)
+        if measured is None:
+            asyncio.get_running_loop().call_later(_CLEANUP_RETRY_S, self._clean_up, run, lost, failure)
+            return
+        dispatch, outcome = run.dispatch, run.outcome
+        del self.runs[dispatch], self._run_by_runner[run.handle.runner]
+        self._limiter.release(run.limits)
+        self._runner_exited.set()
+        is_here = outcome is not None or run.is_waiting or dispatch in self.waiting
+        if measured.is_exceeded and is_here and dispatch.stop is None and not _has_succeeded(outcome):
+            outcome = _out_of_memory(run)
+        elif run.is_waiting and failure and not self._is_closing:
+            outcome = self._start_failed(dispatch, failure)
+        elif run.is_waiting:
+            self.waiting[dispatch] = run.limits.size
+        elif run.handle.is_lost:
+            self.runners_lost += 1
+            log_loss(lost)
+        if outcome is not None:
+            self._finish(dispatch, _with_measured_usage(measured, run, outcome))
+        self._start_what_fits()
+
+
+def _has_succeeded(outcome: TaskOutcome | None) -> bool:
+    """Work that is done is not thrown away for what its children did afterwards."""
+    return outcome is not None and outcome.result is not None and _result_of(outcome.result).error is None
+
+
+def _out_of_memory(run: LimitedRun) -> TaskOutcome:
+    when = "the step" if run.started_at else "loading the node's modules for the step"
+    message = (
+        f"{when} took more than the {memory_text(run.limits.size.memory)} of memory that it had asked for: "
+        "raise `memory` or `memory_max` in `resources` of its policy"
+    )
+    return run.dispatch.failed(run.dispatch.error("out_of_memory", message))
+
+
+def _with_measured_usage(measured: MeasuredRunnerUsage, run: LimitedRun, outcome: TaskOutcome) -> TaskOutcome:
+    """The outcome with what the node has measured, in place of what the runner says of itself."""
+    if outcome.result is None:
+        if not measured.is_victim or outcome.lost is None or outcome.lost.code != "out_of_memory":
+            return outcome
+        reason = "the node ran out of memory, and the kernel ended the step although it was within its size"
+        return run.dispatch.lost("out_of_memory", reason, started=outcome.lost.started)
+    if not run.started_at and not measured.is_exceeded:
+        return outcome
+    result = _result_of(outcome.result)
+    usage = result.usage or Usage(int((clocks.awake() - run.started_at) * 1e6) if run.started_at else 0)
+    unseen = min(usage.memory_peak_bytes, run.limits.size.memory) if measured.is_sampled else 0
+    usage = msgspec.structs.replace(
+        usage,
+        cpu_us=measured.cpu_us or usage.cpu_us,
+        memory_peak_bytes=max(measured.peak_bytes, unseen) or usage.memory_peak_bytes,
+    )
+    encoded = msgspec.msgpack.encode(msgspec.structs.replace(result, usage=usage))
+    return msgspec.structs.replace(outcome, result=encoded)
+
+
+def _result_of(encoded: bytes) -> SegmentResult:
+    return msgspec.msgpack.decode(encoded, type=SegmentResult)

@@ -1,0 +1,25 @@
+"""Inside a runner: the query of an `analytics` step is taken to the door of the node, which has the tables asked."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from node.language import errors
+from node.worker.python_steps.user_steps import current_attempt
+from thaiyyal.step_types import StepFailed
+
+
+async def run_analytics_query(step: str, query: Mapping[str, Any]) -> Mapping[str, Any]:
+    """See `Services.ask_tables`. The answer is read here, and not on the node's event loop."""
+    attempt = current_attempt.get()
+    attempt.step = step
+    try:
+        response = await attempt.await_answer(step, "rows", json.dumps(query, ensure_ascii=False))
+    except StepFailed as error:
+        raise errors.StepFailed(
+            f"analytics: {error.message}", code=error.code, retryable=error.retryable
+        ) from None
+    found: Mapping[str, Any] = json.loads(response)
+    return found

@@ -1,0 +1,379 @@
+"""Inside a runner: one attempt while it runs, what it reports, and the way out to the node.
+
+Any thread may report; the way out is one socket behind one lock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import logging
+import math
+import os
+import socket
+import sys
+import threading
+from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
+from typing import Any, Final, Literal
+
+from node import clocks
+from node.language.steps.base import HttpRequest, HttpResponse
+from node.telemetry.http_spans import client_attributes
+from node.telemetry.logs import extra_fields_of
+from node.telemetry.trace_ids import is_sampled
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.frames import encode_frame
+from node.worker.messages import (
+    SECRET_NOT_READY,
+    BrokerRequestKind,
+    FromAccessHint,
+    FromHeartbeat,
+    FromHttpRequest,
+    FromLog,
+    FromRunner,
+    RunnerSettings,
+    Stream,
+    Task,
+    ToStop,
+    access_hints_max,
+)
+from node.worker.python_steps.user_steps import CurrentAttempt, current_attempt
+from node.worker.runtime.broker_client import BrokerClient, SecretWaitInterrupted
+from node.worker.runtime.segment_executor import LoadedPlan
+from thaiyyal.contract.meters import add_metered
+from thaiyyal.step_types import StepFailed
+
+HEARTBEAT_INTERVAL_S: Final = 0.05  # heartbeats that come faster are merged: the newest details win
+FIELD_BYTES_MAX: Final = 1024  # of one field of a log line
+IO_THREAD: Final = "io"  # the name of the one with the event loop
+
+_wait_lock: Final = threading.Lock()
+
+
+class RunnerOutbox:
+    """The socket to the node. When the node is gone there is nothing left to do: the process ends."""
+
+    def __init__(self, outbox: socket.socket) -> None:
+        self._socket = outbox
+        self._lock = threading.Lock()
+        self.broker_client: Final = BrokerClient(self.send)
+
+    def send(self, message: FromRunner) -> None:
+        """Blocks while the node does not read."""
+        frame = encode_frame(message)
+        try:
+            with self._lock:
+                self._socket.sendall(frame)
+        except OSError:
+            os._exit(1)
+
+
+class RunningAttempt:
+    """One task that this runner has, from when it was read to its result."""
+
+    __slots__ = (
+        "__weakref__",
+        "_heartbeat_at",
+        "_heartbeat_merged",
+        "_log_bytes_left",
+        "_outbox",
+        "_seen",
+        "_settings",
+        "_waited_s",
+        "_waits",
+        "_waits_since",
+        "access",
+        "calls",
+        "cancelled",
+        "has_egress_policy",
+        "interrupted",
+        "is_deferred",
+        "is_over",
+        "is_write_cancelled",
+        "kind",
+        "loaded",
+        "meters",
+        "sockets",
+        "start_by",
+        "step",
+        "stop",
+        "task",
+        "ticket",
+        "wall_s",
+    )
+
+    def __init__(
+        self,
+        ticket: int,
+        wall_s: float,
+        task: Task,
+        loaded: LoadedPlan,
+        outbox: RunnerOutbox,
+        settings: RunnerSettings,
+        access: TaskAccess = NO_ACCESS,
+        start_by: float = math.inf,
+    ) -> None:
+        self.access = access
+        self.start_by = start_by
+        self.ticket = ticket
+        self.wall_s = wall_s
+        self.task = task
+        self.loaded = loaded
+        self.kind = loaded.kinds[task.segment]
+        self.step = self.kind.step_id  # the last one, unless one of the user's runs before it
+        self.cancelled = False
+        self.is_write_cancelled = False  # The write may finish, but must not start.
+        self.has_egress_policy = False  # its `http` step has to ask the door
+        self.is_over = False
+        self.sockets: dict[int, str] = {}  # behind a wall: descriptors that it has connected, and their marks
+        self.calls = 0  # requests that it has made
+        self.meters: dict[str, float] = {}
+        self.stop: ToStop | None = None  # once the node asked for its end
+        self.interrupted: ToStop | None = None  # … and it waited for a secret then
+        self.is_deferred = False  # a step that may be repeated has not got a secret in time
+        self._outbox = outbox
+        self._settings = settings
+        self._log_bytes_left = settings.log_bytes_per_attempt_max
+        self._seen: tuple[FromAccessHint, ...] = ()
+        self._heartbeat_at = 0.0
+        self._heartbeat_merged: bytes | None = None
+        self._waits = 0  # for secrets, under way
+        self._waits_since = self._waited_s = 0.0
+
+    @property
+    def is_late(self) -> bool:
+        """Must it not start any more? To be asked right before it does: this process may have stood still."""
+        return self.is_write_cancelled or clocks.elapsed() >= self.start_by
+
+    def ask(self, step: str, what: BrokerRequestKind, thing: str) -> Any:
+        """Wait for something that the door gives. Raises StepFailed (of thaiyyal)."""
+        return self._outbox.broker_client.request_resource(self.ticket, step, what, thing).result()
+
+    async def await_answer(self, step: str, what: BrokerRequestKind, thing: str) -> Any:
+        """The same, while others go on."""
+        return await asyncio.wrap_future(
+            self._outbox.broker_client.request_resource(self.ticket, step, what, thing)
+        )
+
+    def secret(self, step: str, name: str) -> Any:
+        """Wait for one; from here on it is taken out of all that the attempt leaves behind. Raises StepFailed."""
+        is_urgent = self.kind.is_io and threading.current_thread().name == IO_THREAD
+        with self._waiting(step):
+            value = self._outbox.broker_client.request_resource(
+                self.ticket, step, "secret", name, is_urgent
+            ).result()
+        self.hide(name, value)
+        return value
+
+    async def await_secret(self, step: str, name: str) -> Any:
+        """The same, while others go on."""
+        with self._waiting(step):
+            value = await asyncio.wrap_future(
+                self._outbox.broker_client.request_resource(self.ticket, step, "secret", name)
+            )
+        self.hide(name, value)
+        return value
+
+    @contextlib.contextmanager
+    def _waiting(self, step: str) -> Iterator[None]:
+        with _wait_lock:
+            if not self._waits:
+                self._waits_since = clocks.awake()
+            self._waits += 1
+        try:
+            yield
+        except SecretWaitInterrupted as stopped:
+            self.interrupted = stop = stopped.stop
+            raise StepFailed(stop.message, code=stop.code, retryable=False) from None
+        except StepFailed as error:
+            if error.code == SECRET_NOT_READY:
+                effect = self.loaded.plan.segments[self.task.segment].effect
+                self.is_deferred = effect != "write" or step != self.kind.step_id
+            raise
+        finally:
+            with _wait_lock:
+                self._waits -= 1
+                if not self._waits:
+                    self._waited_s += clocks.awake() - self._waits_since
+
+    @property
+    def waited_s(self) -> float:
+        """For secrets: it does not count against the time limit."""
+        with _wait_lock:
+            return self._waited_s + (clocks.awake() - self._waits_since if self._waits else 0.0)
+
+    def hide(self, name: str, value: Any) -> None:
+        """From here on it is taken out of all that the attempt leaves behind."""
+        self.access.hide(name, value)
+
+    def hide_token(self, token: str) -> None:
+        """The same for a token of its own."""
+        self.access.hide_token(token)
+
+    def last_heartbeat(self) -> bytes | None:
+        """Details of the last one of the attempt before. Raises SealBroken."""
+        details = self.task.heartbeat
+        return None if details is None else self.access.decrypt_value(details)
+
+    def report_heartbeat(self, details: bytes) -> None:
+        details = self.access.protect_value(details)
+        now = clocks.awake()
+        if now - self._heartbeat_at < HEARTBEAT_INTERVAL_S:
+            self._heartbeat_merged = details
+            return
+        self._heartbeat_at = now
+        self._heartbeat_merged = None
+        self._outbox.send(FromHeartbeat(self.ticket, details))
+
+    def report_merged_heartbeat(self) -> None:
+        """What the last interval held back; before a failure is reported, for the next attempt to have it."""
+        if self._heartbeat_merged is not None:
+            self._outbox.send(FromHeartbeat(self.ticket, self._heartbeat_merged))
+            self._heartbeat_merged = None
+
+    def report_metered(self, name: str, amount: float) -> None:
+        """It leaves with the result. Raises StepFailed (of thaiyyal)."""
+        add_metered(self.meters, name, amount)
+
+    def report_request(self, request: HttpRequest, response: HttpResponse | None) -> None:
+        """For the span of the present step, if it is told. None: there was no answer."""
+        if not is_sampled(self.task.trace):
+            return
+        response = response or HttpResponse(0, {}, b"")
+        attributes = client_attributes(
+            method=response.method or request.method,
+            url=self.access.url_for_trace(response.url or request.url),
+            status=response.status,
+            version=response.version,
+            redirects=response.redirects,
+        )
+        self._outbox.send(FromHttpRequest(self.ticket, self.step, attributes))
+
+    def record_connection(self, host: str) -> None:
+        """The present step does: whoever is erased learns where their data went."""
+        if self.access.classifier is not None:
+            self.access.classifier.record_connection(self.step, host)
+
+    def report_seen(self, action: Literal["connect", "write"], thing: str, port: int) -> None:
+        """A hint about the present step, once."""
+        if action == "connect":
+            self.record_connection(thing)
+        seen = FromAccessHint(self.ticket, self.step, action, thing, port)
+        if len(self._seen) < access_hints_max and seen not in self._seen:
+            self._seen += (seen,)
+            self._outbox.send(seen)
+
+    def report_log(self, stream: Stream, text: str, fields: Mapping[str, Any], step: str = "") -> None:
+        """`step`: which has said it, if that is not the present one."""
+        if self._log_bytes_left <= 0:
+            return
+        text = self.access.redacted(text)[: self._settings.log_line_bytes_max]
+        self._log_bytes_left -= len(text) + 1
+        if self._log_bytes_left <= 0:
+            text += " … (this attempt logs too much; the rest is dropped)"
+        text, fields = self.access.protect_log_line(printable(text), _plain_fields(fields), step)
+        self._outbox.send(FromLog(self.ticket, stream, text, fields, step or self.step))
+
+
+def _plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        name: value
+        if isinstance(value, bool | int | float | None)
+        else printable(str(value)[:FIELD_BYTES_MAX])
+        for name, value in fields.items()
+    }
+
+
+def printable(text: str) -> str:
+    """The text as UTF-8 can carry it."""
+    return text if text.isascii() else text.encode("utf-8", "replace").decode()
+
+
+class AttemptStream(io.TextIOBase):
+    """Stands in for sys.stdout or sys.stderr: whole lines become log lines of the attempt that printed them."""
+
+    def __init__(
+        self, stream: Literal["stdout", "stderr"], outbox: RunnerOutbox, line_bytes_max: int
+    ) -> None:
+        super().__init__()
+        self._stream = stream
+        self._outbox = outbox
+        self._line_bytes_max = line_bytes_max
+        self._pending: ContextVar[str] = ContextVar(f"pending_{stream}", default="")
+
+    @property
+    def encoding(self) -> str:  # type: ignore[override]
+        return "utf-8"
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return 1 if self._stream == "stdout" else 2
+
+    def write(self, text: str, /) -> int:
+        lines = (self._pending.get() + text).split("\n")
+        rest = lines.pop()
+        if len(rest) > self._line_bytes_max:
+            lines.append(rest)
+            rest = ""
+        self._pending.set(rest)
+        for line in lines:
+            self._report(line)
+        return len(text)
+
+    def flush(self) -> None:
+        """Nothing: a line that is not complete waits for its end, or for the end of its attempt."""
+
+    def end_line(self) -> None:
+        """The attempt is over: what it printed without a newline at the end is a line too."""
+        rest = self._pending.get()
+        if rest:
+            self._pending.set("")
+            self._report(rest)
+
+    def _report(self, line: str) -> None:
+        attempt: CurrentAttempt | None = current_attempt.get(None)
+        if attempt is not None:
+            attempt.report_log(self._stream, line, {})
+        elif line:
+            self._outbox.send(FromLog(0, self._stream, printable(line[: self._line_bytes_max])))
+
+
+class AttemptHandler(logging.Handler):
+    """What steps say through `logging` becomes lines of their attempt, with level, logger and the record's fields."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        attempt: CurrentAttempt | None = current_attempt.get(None)
+        try:
+            text = self.format(record)
+            if attempt is None:
+                if record.levelno >= logging.WARNING:
+                    print(text, file=sys.stderr)
+                return
+            fields = {"level": record.levelname.lower(), "logger": record.name, **extra_fields_of(record)}
+            is_of_log_step = record.name == "workflow.step"  # it may stand anywhere in its segment
+            attempt.report_log(
+                "log", text, fields, str(getattr(record, "step_id", "")) if is_of_log_step else ""
+            )
+        except (
+            Exception
+        ):  # a step's own objects may fail to be text: that is the step's to see, not to die of
+            self.handleError(record)
+
+
+def capture_logging() -> None:
+    """To be called before the user's modules are loaded: a `basicConfig` in them then changes nothing."""
+    logging.basicConfig(level=logging.INFO, handlers=[AttemptHandler()], format="%(message)s")
+
+
+def capture_output(outbox: RunnerOutbox, line_bytes_max: int) -> tuple[AttemptStream, AttemptStream]:
+    """Replace sys.stdout and sys.stderr; what C code writes to the descriptors goes through the node's pipes."""
+    streams = (
+        AttemptStream("stdout", outbox, line_bytes_max),
+        AttemptStream("stderr", outbox, line_bytes_max),
+    )
+    sys.stdout, sys.stderr = streams
+    return streams

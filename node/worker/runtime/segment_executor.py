@@ -1,0 +1,232 @@
+"""Inside a runner: definitions made into plans, and segments of them run."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Final
+
+from msgspec import structs
+
+from node.language.classification.reads import StepFlow, flows_of
+from node.language.definition import LoadError
+from node.language.loading.loader import load
+from node.language.messages import Spawn, StepError
+from node.language.packages.descriptions import PackageDescription
+from node.language.packages.steps import step_types_of
+from node.language.plan import Plan, compile_plan
+from node.language.policies.node_labels import python_name
+from node.language.policies.policy import item_keys_in
+from node.language.runtime.executor import initial_task_state, run_segment, run_segment_now
+from node.language.runtime.signed_links import SignedLinkFactory
+from node.language.steps.base import Services, Step
+from node.language.steps.registry import LEVEL1
+from node.language.v2.expressions.templates import StepData
+from node.language.v2.link_targets import LinkedApprovals
+from node.language.v2.steps.analytics import is_analytics_step
+from node.language.v2.steps.http import client_secrets
+from node.values.policy_keys import PolicyKeyInvalid, compute_item_keys
+from node.values.runner_payloads import PayloadExchange
+from node.values.signed_links import LinkClaims, LinkSigner
+from node.worker.data_protection.task_access import NO_ACCESS, TaskAccess
+from node.worker.messages import SegmentKind, SegmentResult, Task
+from node.worker.python_steps.user_steps import from_result
+from node.worker.runtime.secret_hints import secret_hints
+
+NAMES_MAX: Final = 20
+"""Steps of a segment that are named in traces: one may have thousands that only compute."""
+
+
+class ResultLost(Exception):
+    """The steps of a task have run, but their result could not be redacted, encrypted or stored."""
+
+    def __init__(self, cause: Exception) -> None:
+        super().__init__(cause)
+        self.cause = cause
+
+
+class DefinitionInvalid(Exception):
+    """A definition cannot be run here; the text says why."""
+
+
+@dataclass(frozen=True)
+class LoadedPlan:
+    """A plan, and the kind of each of its segments."""
+
+    plan: Plan
+    kinds: list[SegmentKind]
+    linked_approvals: LinkedApprovals | None = None  # where steps make links
+    hosted: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    """Id of each step of a package -> its type, and how many of its inputs that takes."""
+
+    @cached_property
+    def flows(self) -> tuple[StepFlow, ...]:
+        """What its steps read: found when a task with marked values comes."""
+        return flows_of(self.plan)
+
+
+class SegmentExecutor:
+    """Loads and runs with the services of this process."""
+
+    def __init__(self, services: Services, payloads: PayloadExchange | None = None) -> None:
+        """`payloads`: where values are that were cut out, and where big results go."""
+        self._services = services
+        self._payloads = payloads
+        self._step_types = {**LEVEL1, **services.step_types}
+
+    def load(
+        self, plan_hash: bytes, definition: bytes, packages: Iterable[PackageDescription] = ()
+    ) -> LoadedPlan:
+        """Raises DefinitionInvalid when the bytes are not what the hash names, or do not make a plan here."""
+        if hashlib.sha256(definition).digest() != plan_hash:
+            raise DefinitionInvalid("the definition does not have the hash by which it was asked for")
+        registry, package_of = dict(self._step_types), dict[str, PackageDescription]()
+        for package in packages:
+            registry |= step_types_of(package)
+            package_of |= dict.fromkeys(package.steps, package)
+        try:
+            plan = compile_plan(load(definition, registry=registry), self._services.settings)
+        except LoadError as error:
+            raise DefinitionInvalid(error.text) from error
+        async_segments = plan.async_segments
+        kinds, hosted = [], {}
+        for segment in plan.segments:
+            last, is_io = plan.steps[segment.steps[-1]], segment.index in async_segments
+            steps = [plan.steps[index].step for index in segment.steps]
+            secrets = self._secrets_of(steps)
+            named = [(index, plan.steps[index]) for index in segment.steps[-NAMES_MAX:]]
+            needs = None
+            if (name := python_name(last.step, plan.level)) in package_of:
+                described = package_of[name].steps[name]
+                hosted[last.id] = name, described.inputs
+                connection = plan.definition.connection_of(last.step)
+                needs = package_of[name].pin, connection, described.connection
+            kinds.append(
+                SegmentKind(
+                    is_io,
+                    last.id,
+                    last.type,
+                    len(segment.steps),
+                    plan.level,
+                    secrets,
+                    segment.body,
+                    segment.scope,
+                    tuple([(index, step.id, step.type) for index, step in named]),
+                    any(getattr(plan.steps[index].step.data, "has_links", False) for index in segment.steps),
+                    tuple([step.id for step in steps if self._is_python(step) or step.id in hosted]),
+                    next((step.id for step in steps if step.type == "http"), ""),
+                    tuple(self._reads_of(steps)) if secrets else (),
+                    http_client=next((_client_of(step) for step in steps if step.type == "http"), ""),
+                    secret_hints=secret_hints(filter(self._is_python, steps)) if is_io else (),
+                    hosted=needs,
+                    analytics_steps=tuple([step.id for step in steps if is_analytics_step(step, plan.level)]),
+                )
+            )
+        has_links = any(kind.has_links for kind in kinds)
+        return LoadedPlan(plan, kinds, LinkedApprovals(plan) if has_links else None, hosted)
+
+    def _is_python(self, step: Step) -> bool:
+        return step.type == "task" or step.type in self._services.step_types
+
+    def _secrets_of(self, steps: Iterable[Step]) -> list[str]:
+        """What the templates of these steps and of their named clients read."""
+        found: set[str] = set()
+        for step in steps:
+            if isinstance(step.data, StepData):
+                found |= step.data.secrets
+                found |= client_secrets(step.data.get("client"), self._services.http_clients)
+        return sorted(found)
+
+    def _reads_of(self, steps: Iterable[Step]) -> Iterator[tuple[str, str]]:
+        """(step, secret) of those that are known before a step runs."""
+        for step in steps:
+            if isinstance(step.data, StepData):
+                names, client = step.data.secrets, step.data.get("client")
+                if step.type == "http" and type(client) is str and "{{" not in client:
+                    names |= client_secrets(client, self._services.http_clients)
+                yield from ((step.id, name) for name in sorted(names))
+
+    def run_now(self, loaded: LoadedPlan, task: Task, access: TaskAccess = NO_ACCESS) -> SegmentResult:
+        """Run a segment that awaits nothing."""
+        prepared = self._prepare_task(task, access)
+        services = self._services_for(access, loaded, task)
+        return self._prepare_result(
+            run_segment_now(loaded.plan, prepared, services), loaded, prepared, access
+        )
+
+    async def run(self, loaded: LoadedPlan, task: Task, access: TaskAccess = NO_ACCESS) -> SegmentResult:
+        """Run a segment that may await."""
+        prepared = self._prepare_task(task, access)
+        services = self._services_for(access, loaded, task)
+        return self._prepare_result(
+            await run_segment(loaded.plan, prepared, services), loaded, prepared, access
+        )
+
+    def _services_for(self, access: TaskAccess, loaded: LoadedPlan, task: Task) -> Services:
+        services = self._services if task.stops is None else replace(self._services, redactor=access)
+        if access.classifier is not None and access.classifier.has_messages:
+            services = replace(services, filled_texts=access.classifier.filled_texts)
+        if not access.secrets and access.links is None:
+            return services
+        link = None if access.links is None else _make_link_function(access.links, loaded, task)
+        secrets = {name: from_result(value, name) for name, value in access.secrets.items()}
+        return replace(services, secrets=secrets, link=link)
+
+    def _prepare_task(self, task: Task, access: TaskAccess) -> Task:
+        """The task with the values that its steps see."""
+        if self._payloads is not None:
+            task = self._payloads.resolve_references(task)
+        return access.decrypt_task(task)
+
+    def _prepare_result(
+        self, result: SegmentResult, loaded: LoadedPlan, task: Task, access: TaskAccess
+    ) -> SegmentResult:
+        """The result as it leaves this process."""
+        if result.spawn is not None:
+            result = _with_item_keys(result, result.spawn, loaded.plan, task, access.tenant)
+        try:
+            if access is not NO_ACCESS:
+                result = access.protect_result(result, loaded.plan.segments[task.segment].policy)
+            return result if self._payloads is None else self._payloads.offload(result, access.tenant)
+        except Exception as error:
+            raise ResultLost(error) from error
+
+
+def _with_item_keys(
+    result: SegmentResult, spawn: Spawn, plan: Plan, task: Task, tenant: str
+) -> SegmentResult:
+    """Add the policy keys that the steps in the loop's body compute from its items. A bad key fails the loop."""
+    body = plan.segments[task.segment].body
+    policies = [segment.policy for segment in plan.segments if segment.scope == body]
+    expressions = sorted({text for policy in policies for text in item_keys_in(policy).values()})
+    if not expressions:
+        return result
+    try:
+        keys = compute_item_keys(
+            expressions, spawn.items, initial_task_state(plan, task).inputs, tenant, task.execution_id
+        )
+    except PolicyKeyInvalid as problem:
+        error = StepError("expression", str(problem), plan.steps[spawn.step].id, retryable=False)
+        return SegmentResult({}, (), None, {}, error)
+    return structs.replace(result, spawn=structs.replace(spawn, keys=keys))
+
+
+def _client_of(step: Step) -> str:
+    name = step.data.get("client") if isinstance(step.data, StepData) else None
+    return name if type(name) is str else ""
+
+
+def _make_link_function(links: LinkSigner, loaded: LoadedPlan, task: Task) -> SignedLinkFactory:
+    """`link(…)` for the steps of one task: a question in a loop is the one of their own item."""
+
+    def link(name: str, to: str = "", /) -> str:
+        approvals, step = loaded.linked_approvals, loaded.plan.segments[task.segment].steps[0]
+        if approvals is None:
+            return links.url(name, LinkClaims(to))
+        if (approval := approvals.by_name.get(name)) is None:
+            return links.url(name, LinkClaims(to, round=approvals.round_of(name, step, task.path)))
+        return links.url(approval.id, LinkClaims(to, task.path[: approvals.depth(approval, step)]))
+
+    return link

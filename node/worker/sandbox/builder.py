@@ -1,0 +1,211 @@
+"""The command that puts a program behind a wall, and whether this machine can."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pwd
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Final
+
+from node.descriptors import open_memory
+from node.worker.sandbox import view
+from node.worker.sandbox.folders import WritableFolders, fixed_part
+from node.worker.sandbox.launch import STAGE
+from node.worker.sandbox.system_calls import MACHINES, filter_for
+from node.worker.sandbox.view import FilesystemView
+from node.worker.settings import WorkerSettings
+from node.worker.supervision.child_process import LaunchSpec
+
+HOST_NAME: Final = "localhost"
+"""Programs look their own name up, and must not be refused for it."""
+TMP: Final = "/tmp"  # noqa: S108 - the runner's own
+PACKAGE: Final = "/package"  # where a host finds its own
+FIRST_PROCESS: Final = 1  # behind a wall: bubblewrap's, the parent of the runner
+
+_LAUNCH: Final = os.path.join(os.path.dirname(os.path.abspath(__file__)), "launch.py")
+_ISOLATION_OPTIONS: Final = """
+    --unshare-user --unshare-pid --unshare-ipc --unshare-uts --unshare-cgroup-try
+    --disable-userns --cap-drop ALL --die-with-parent
+"""
+_MANUAL: Final = "docs/features/walls.md"
+
+
+class SandboxBuilder:
+    """Of one node: the same for all its walled runners, but for their folders."""
+
+    def __init__(self, settings: WorkerSettings) -> None:
+        self._settings = settings
+        self._program = shutil.which("bwrap")
+        self.import_path = [path or os.getcwd() for path in sys.path]
+        self._directory = os.getcwd()
+        scrubbed = settings.scrubbed_environment(os.environ, self.import_path)
+        self.environment: Final = {
+            **{name: value for name, value in scrubbed.items() if not name.startswith("COVERAGE_")},
+            "HOME": TMP,
+            "TMPDIR": TMP,
+        }
+        user = settings.user
+        self._uid, self._gid = (os.geteuid(), os.getegid()) if user is None else (user.uid, user.gid)
+
+    @cached_property
+    def _code(self) -> list[str]:
+        written = [os.path.realpath(fixed_part(offer)) for offer in self._settings.wall_write]
+        return view.python_paths(self.environment) + view.module_paths(
+            self.import_path, sys.modules, written=written
+        )
+
+    @cached_property
+    def _view(self) -> FilesystemView:
+        return FilesystemView([*self._code, *self._settings.wall_read], self._settings.hidden)
+
+    @cached_property
+    def folders(self) -> WritableFolders:
+        """Those that may be written behind it."""
+        settings = self._settings
+        return WritableFolders(
+            settings.wall_write, FilesystemView(self._code, settings.hidden), self.import_path, settings.user
+        )
+
+    def launch(
+        self, folders: Mapping[str, int], package: str = "", *, has_limit_supervisor: bool = False
+    ) -> contextlib.AbstractContextManager[LaunchSpec]:
+        """To start one runner within. `folders`: descriptors, by where they are to be; `package`: the folder of a
+        host; `is_kept`: a keeper starts it, and not this process. Raises OSError."""
+        return self._launch(self._view, folders, package, has_limit_supervisor=has_limit_supervisor)
+
+    async def probe(self) -> str:
+        """Start Python behind a wall. Why that fails, and what to do; "" if it works."""
+        if os.uname().machine not in MACHINES:
+            return (
+                f"walls are built on {' and '.join(MACHINES)} only, and this machine is {os.uname().machine}"
+            )
+        if self._program is None:
+            return "the program bwrap is not on the node's PATH: install the package bubblewrap, and restart the node"
+        try:
+            output = await self._run_probe()
+        except TimeoutError:
+            output = f"nothing started within {self._settings.start_timeout_s:g} s"
+        except OSError as error:
+            output = str(error)
+        return output and advice_for(output)
+
+    async def _run_probe(self) -> str:
+        with self._launch(
+            FilesystemView(view.python_paths(self.environment), self._settings.hidden), {}
+        ) as launch:
+            process = subprocess.Popen(  # noqa: S603, ASYNC220 - our own command; as runners are started
+                [*launch.command, sys.executable, "-I", "-S", "-c", ""],
+                pass_fds=launch.descriptors,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.PIPE,
+                env=self.environment,
+                start_new_session=True,
+            )
+        try:
+            async with asyncio.timeout(self._settings.start_timeout_s):
+                _, output = await asyncio.to_thread(process.communicate)
+        finally:
+            process.kill()
+        words = output.decode(errors="replace").strip()[-300:] or f"exit status {process.returncode}"
+        return words if process.returncode else ""
+
+    @contextlib.contextmanager
+    def _launch(
+        self,
+        mounts: FilesystemView,
+        folders: Mapping[str, int],
+        package: str = "",
+        *,
+        has_limit_supervisor: bool = False,
+    ) -> Iterator[LaunchSpec]:
+        descriptors: list[int] = []
+
+        def memory_file(content: bytes) -> str:
+            descriptors.append(open_memory("thaiyyal-wall"))
+            os.pwrite(descriptors[-1], content, 0)
+            return str(descriptors[-1])
+
+        try:
+            size = str(self._settings.wall_tmp_bytes_max)
+            processes = (
+                self._settings.wall_processes_max if has_per_namespace_nproc(os.uname().release) else 0
+            )
+            command = [sys.executable, "-I", "-S", _LAUNCH]
+            command += map(
+                str, (0 if has_limit_supervisor else os.getpid(), self._uid, self._gid, processes, package)
+            )
+            command += [self._program or "bwrap", *_ISOLATION_OPTIONS.split(), "--hostname", HOST_NAME]
+            command += ["--seccomp", memory_file(filter_for(os.uname().machine))]
+            command += ["--proc", "/proc", "--dev", "/dev"]
+            command += ["--size", size, "--tmpfs", "/dev/shm", "--size", size, "--tmpfs", TMP]  # noqa: S108
+            for path, text in self._own_files().items():
+                command += ["--perms", "0644", "--file", memory_file(text.encode()), path]
+            command += _mount_arguments(mounts)
+            command += ["--ro-bind", STAGE, PACKAGE] if package else []
+            command += ["--dir", self._directory, "--chdir", self._directory]
+            for folder, descriptor in folders.items():
+                command += ["--bind-fd", str(descriptor), folder]
+            for mount_point in ("/proc", "/dev", "/"):
+                command += ["--remount-ro", mount_point]
+            yield LaunchSpec([*command, "--"], (*descriptors, *folders.values()))
+        finally:
+            for descriptor in descriptors:
+                os.close(descriptor)
+
+    def _own_files(self) -> dict[str, str]:
+        name = self._user_name
+        return {
+            "/etc/resolv.conf": "nameserver 127.0.0.1\noptions no-aaaa\n",  # half the questions
+            "/etc/hosts": "127.0.0.1 localhost\n",
+            "/etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
+            "/etc/passwd": f"{name}:x:{self._uid}:{self._gid}::{TMP}:/bin/sh\n",
+            "/etc/group": f"{name}:x:{self._gid}:\n",
+        }
+
+    @cached_property
+    def _user_name(self) -> str:
+        try:
+            return pwd.getpwuid(self._uid).pw_name
+        except KeyError:  # containers are given numbers
+            return "steps"
+
+
+def has_per_namespace_nproc(release: str) -> bool:
+    """Linux does from 5.14 on, for each user namespace. Before, the limit would count all processes of the user."""
+    return [int(number) for number in re.findall(r"\d+", release)[:2]] >= [5, 14]
+
+
+def _mount_arguments(mounts: FilesystemView) -> Sequence[str]:
+    words = [word for path in mounts.bound for word in ("--ro-bind-try", path, path)]
+    return words + [word for link, target in mounts.links.items() for word in ("--symlink", target, link)]
+
+
+def advice_for(output: str) -> str:
+    """From the words of `launch.py` or bubblewrap, what the operator can do."""
+    if "Unknown option" in output:
+        return f"bubblewrap is too old ({output}): install version 0.8 or newer"
+    if "proc" in output and ("mount" in output or "Read-only" in output):
+        return (
+            f"parts of /proc are covered or read-only here ({output}): a container needs `procMount: Unmasked` or "
+            f"`systempaths=unconfined`, a service deploy/systemd/walls.conf ({_MANUAL})"
+        )
+    if (
+        "namespace" in output
+        or "not permitted" in output
+        or "not implemented" in output
+        or output.startswith(("network", "devices"))
+    ):
+        return (
+            f"the system does not let the node make namespaces ({output}): a container needs the profile in "
+            "deploy/seccomp, a service deploy/systemd/walls.conf, a host user.max_user_namespaces above 0 and "
+            f"AppArmor's consent ({_MANUAL})"
+        )
+    return f"Python does not start behind a wall ({output}): see {_MANUAL}"

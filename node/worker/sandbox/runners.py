@@ -1,0 +1,463 @@
+"""The walled runners of a pool, and the tasks that wait for them.
+
+    task ──► the lane of its cell ──► a runner of that lane
+                    └── it needs one ──► turns.py ──► a blank one, or a new one
+
+Nothing is started until a task needs a wall; from then on some blank runners wait in reserve. A lane has up to as many
+runners as the pool has slots. What becomes of a task once a runner has it is the pool's business, as with shared
+runners.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from node import clocks
+from node.worker.broker.access_broker import AccessBroker
+from node.worker.frames import encode_frame
+from node.worker.messages import TaskOutcome, ToReturn
+from node.worker.sandbox.builder import SandboxBuilder
+from node.worker.sandbox.profiles import (
+    SandboxPolicy,
+    SandboxProfile,
+    SandboxWorkload,
+    sandbox_policy_for,
+    sandbox_profile_for,
+    workload_of,
+)
+from node.worker.sandbox.sandboxed_runner import SandboxedRunner
+from node.worker.sandbox.slot_allocator import SandboxSlot, SlotRequest, allocate_slots
+from node.worker.sandbox.socket_handoff import ports_max
+from node.worker.scheduling.assignment import TaskBacklog
+from node.worker.scheduling.dispatch import Dispatch, SegmentProfile
+from node.worker.settings import WorkerSettings
+from node.worker.supervision.child_process import LaunchSpec
+from node.worker.supervision.supervisor import LostRunner, RunnerSlot, SupervisorEvents, log_loss
+
+log = logging.getLogger("thaiyyal.worker")
+
+CHECK_INTERVAL_S: Final = 0.25
+CROWDED_US: Final = 2000.0
+"""So much work waits in each runner of a lane, or CROWDED_IO tasks are under way there: it could use one more."""
+CROWDED_IO: Final = 16
+_REMEMBERED_MAX: Final = 4096
+NOT_PROBED: Final = "the node is still starting"
+
+
+@dataclass(slots=True, eq=False)
+class SandboxLane:
+    """The tasks of one cell, and its runners."""
+
+    profile: SandboxProfile
+    policy: SandboxPolicy  # by which they came here
+    example: SandboxWorkload  # one of them
+    backlog: TaskBacklog = field(default_factory=TaskBacklog)
+    handles: list[SandboxedRunner] = field(default_factory=list)
+    grows_from: float = 0.0  # after a start that failed
+
+    def active_runners(self) -> list[RunnerSlot]:
+        """Those that take tasks, or are about to."""
+        return [each.runner for each in self.handles if not each.is_ending and not each.runner.is_leaving]
+
+
+class SandboxPool:
+    """Owner of the lanes and of all walled runners. Without a `door` no task needs them."""
+
+    def __init__(
+        self,
+        settings: WorkerSettings,
+        access_broker: AccessBroker | None,
+        pool: SupervisorEvents,
+        *,
+        slots: Callable[[], int],
+        assign: Callable[[RunnerSlot, list[Dispatch]], None],
+        again: Callable[[list[Dispatch]], None],
+        finish: Callable[[Dispatch, TaskOutcome], None],
+    ) -> None:
+        """`again`: takes tasks that must be sorted anew."""
+        self.unavailable_reason = NOT_PROBED
+        """There are none on this node; "": there are."""
+        self.runners_started = self.runners_lost = 0
+        self._settings = settings
+        self._access_broker = access_broker
+        self._pool = pool
+        self._slots = slots
+        self._assign = assign
+        self._requeue = again
+        self._finish = finish
+        self._lanes: dict[SandboxProfile, SandboxLane] = {}
+        self._lane_of: dict[tuple[str, str, SegmentProfile | None], SandboxLane] = {}
+        """Where such tasks went last. It may be out of date: the rules are looked at before a lane hands any out."""
+        self.ready_lanes: dict[SandboxLane, None] = {}  # that have runners, and tasks for them
+        self._unserved: dict[SandboxLane, None] = {}  # that have tasks and no runner, longest wait first
+        self._crowded: dict[SandboxLane, None] = {}  # that could use one more
+        self._spares: list[SandboxedRunner] = []
+        self._needed_at = self._reserve_from = 0.0
+        self._is_rebalance_scheduled = self._is_closing = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._runner_exited = asyncio.Event()
+
+    async def probe(self) -> None:
+        """Find out `why_not`. Until then no task is taken."""
+        if self._access_broker is not None:
+            self._builder = SandboxBuilder(self._settings)
+            self.unavailable_reason = await self._builder.probe()
+
+    async def close(self) -> None:
+        """End all runners, and wait until they are gone. Idempotent."""
+        self._is_closing = True
+        if self._timer is not None:
+            self._timer.cancel()
+        for each in self._all():
+            each.end()
+        while self._all():
+            self._runner_exited.clear()
+            await self._runner_exited.wait()
+
+    def builder(self) -> SandboxBuilder:
+        """For a host. Raises OSError."""
+        if self.unavailable_reason:
+            raise OSError(f"it must run behind a wall, and this node has none: {self.unavailable_reason}")
+        return self._builder
+
+    def runners(self) -> list[RunnerSlot]:
+        """Those that have a cell."""
+        return [each.runner for lane in self._lanes.values() for each in lane.handles]
+
+    def backlogs(self) -> list[TaskBacklog]:
+        """Of all lanes."""
+        return [lane.backlog for lane in self._lanes.values()]
+
+    # ---- tasks
+
+    def is_required_for(self, dispatch: Dispatch) -> bool:
+        """Must the task run behind one, by the rules as they are at this moment?"""
+        return self._policy_for(dispatch) is not None
+
+    def profile_for(self, dispatch: Dispatch) -> SandboxProfile | None:
+        """By the rules as they are at this moment; None: it needs no wall."""
+        policy = self._policy_for(dispatch)
+        return (
+            None
+            if policy is None or dispatch.access_session is None
+            else sandbox_profile_for(policy, workload_of(dispatch.access_session))
+        )
+
+    def reject_if_unsupported(self, dispatch: Dispatch, profile: SandboxProfile) -> bool:
+        """True: there can be no such wall here, and the task has its outcome."""
+        ports = len(profile.rights.ports)
+        if self.unavailable_reason:
+            self._give_back(
+                dispatch,
+                f"the step must run behind a wall, and this node has none: {self.unavailable_reason}",
+            )
+        elif ports > ports_max:
+            text = f"the rules name {ports} ports for the step (limit: ports_max={ports_max})"
+            self._finish(dispatch, dispatch.failed(dispatch.error("limit_exceeded", text, retryable=False)))
+        return bool(self.unavailable_reason) or ports > ports_max
+
+    def start_dedicated(
+        self,
+        profile: SandboxProfile,
+        settings: WorkerSettings,
+        wrap_launch: Callable[[LaunchSpec], LaunchSpec],
+        events: SupervisorEvents,
+        on_gone: Callable[[SandboxedRunner, LostRunner, str], None],
+    ) -> SandboxedRunner:
+        """A runner that belongs to the caller, and takes no place here. Raises OSError."""
+        assert self._access_broker is not None
+        return SandboxedRunner(
+            self._builder,
+            profile,
+            settings=settings,
+            access_broker=self._access_broker,
+            events=events,
+            on_change=lambda: None,
+            on_gone=on_gone,
+            keep=wrap_launch,
+        )
+
+    def take(self, dispatch: Dispatch, *, in_front: bool = False) -> bool:
+        """False: it needs no wall. Else it waits here, or has its outcome."""
+        frame = dispatch.frame
+        if not self._lanes and (
+            self._access_broker is None or self._access_broker.policy_evaluator(frame.tenant) is None
+        ):
+            return False
+        kind = frame.tenant, frame.workflow, dispatch.profile
+        lane = self._lane_of.get(kind)
+        if lane is None:
+            policy = self._policy_for(dispatch)
+            if policy is None:
+                return False
+            lane = self._lane_for(dispatch, policy)
+            if lane is None:
+                return True
+            if len(self._lane_of) >= _REMEMBERED_MAX:
+                self._lane_of.clear()
+            self._lane_of[kind] = lane
+        lane.backlog.add(dispatch, in_front=in_front)
+        if lane not in self._unserved:
+            self.ready_lanes[lane] = None
+        return True
+
+    def assign_backlogs(self) -> None:
+        """Give what waits to the runners that have room, and see to more of them."""
+        for lane in list(self.ready_lanes):
+            if not self._is_current(lane):
+                continue
+            runners = [each.runner for each in lane.handles]
+            for index, batch in lane.backlog.spread(runners, self._settings).items():
+                for dispatch in batch if lane.profile.rights.folders else ():
+                    assert dispatch.access_session is not None
+                    lane.handles[index].report_folder_access(dispatch.access_session)
+                self._assign(runners[index], batch)
+            self._update_demand(lane)
+
+    def on_tasks_released(self, runner: RunnerSlot) -> None:
+        """Tasks of this one have ended or come back."""
+        if not runner.tasks and (runner.is_leaving or self._unserved):
+            self._schedule_rebalance()
+
+    def _lane_for(self, dispatch: Dispatch, policy: SandboxPolicy) -> SandboxLane | None:
+        """None: the task has its outcome."""
+        assert dispatch.access_session is not None
+        workload = workload_of(dispatch.access_session)
+        profile = sandbox_profile_for(policy, workload)
+        if self.reject_if_unsupported(dispatch, profile):
+            return None
+        lane = self._lanes.get(profile)
+        if lane is None:
+            lane = self._lanes[profile] = SandboxLane(profile, policy, workload)
+            self._schedule_tick()
+        self._is_current(lane)  # all that waits in a lane is there by the same rules
+        return lane
+
+    def _policy_for(self, dispatch: Dispatch) -> SandboxPolicy | None:
+        session = dispatch.access_session
+        if (
+            session is None
+            or self._access_broker is None
+            or len(session.kind.python_steps) <= bool(session.kind.hosted)
+        ):
+            return None  # the step of a package is behind the wall of its host
+        return sandbox_policy_for(self._access_broker, session.tenant)
+
+    def _is_current(self, lane: SandboxLane) -> bool:
+        """Else its tasks are sorted anew, and the runners of rights that are no more end with what they have begun."""
+        assert self._access_broker is not None
+        policy = sandbox_policy_for(self._access_broker, lane.profile.rights.tenant)
+        if policy == lane.policy:
+            return True
+        self._lane_of.clear()
+        if policy is not None:
+            lane.policy = policy
+        if policy is None or sandbox_profile_for(policy, lane.example) != lane.profile:
+            for each in lane.handles:
+                each.is_outdated = True
+                self._drain_runner(each)
+            self._schedule_rebalance()
+        if lane.backlog:
+            self._requeue(lane.backlog.take_all())
+        return False
+
+    def _give_back(self, dispatch: Dispatch, reason: str) -> None:
+        self._finish(dispatch, dispatch.lost("not_taken", reason, started=False))
+
+    def _update_demand(self, lane: SandboxLane) -> None:
+        if not lane.backlog and len(lane.handles) >= self._slots():
+            self.ready_lanes.pop(lane, None)
+            return
+        active = lane.active_runners()
+        if not lane.backlog or not active:
+            self.ready_lanes.pop(lane, None)
+        if not active:
+            if lane.backlog:
+                self._unserved[lane] = None
+                self._schedule_rebalance()
+        elif lane not in self._crowded and self._is_crowded(lane, active):
+            self._crowded[lane] = None
+            self._schedule_rebalance()
+
+    def _is_crowded(self, lane: SandboxLane, active: list[RunnerSlot]) -> bool:
+        if not 0 < len(active) < self._slots() or clocks.awake() < lane.grows_from:
+            return False
+        starting = sum(not runner.is_ready for runner in active)
+        if starting:
+            return len(lane.backlog.cpu) > starting
+        return bool(lane.backlog) or all(
+            (runner.cpu > 1 and runner.cpu_cost_us > CROWDED_US) or runner.io >= CROWDED_IO
+            for runner in active
+        )
+
+    # ---- places
+
+    def _all(self) -> list[SandboxedRunner]:
+        return [*self._spares, *(each for lane in self._lanes.values() for each in lane.handles)]
+
+    def _schedule_tick(self) -> None:
+        if self._timer is None and not self._is_closing:
+            self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._tick)
+
+    def _tick(self) -> None:
+        """As long as there is a lane or a runner."""
+        self._timer = None
+        now, settings = clocks.awake(), self._settings
+        for lane in list(self._lanes.values()):
+            self._needed_at = now
+            self._is_current(lane)
+            for each in lane.handles:
+                each.end_if_overdue(now)
+                if (
+                    each.runner.is_ready
+                    and not each.runner.tasks
+                    and now - each.used_at > settings.walled_idle_s
+                ):
+                    each.end()
+                if each.runner in lane.active_runners()[self._slots() :]:
+                    each.is_outdated = True  # the pool has fewer slots than it had
+                    self._drain_runner(each)
+            self._update_demand(lane)
+            if not lane.handles and not lane.backlog:
+                del self._lanes[lane.profile]
+                self._lane_of.clear()
+        if now - self._needed_at > settings.walled_reserve_s:
+            for each in self._spares:
+                each.end()
+        self._rebalance()
+        if self._lanes or self._spares:
+            self._schedule_tick()
+
+    def _schedule_rebalance(self) -> None:
+        if not self._is_rebalance_scheduled:
+            self._is_rebalance_scheduled = True
+            asyncio.get_running_loop().call_soon(self._rebalance)
+
+    def _rebalance(self) -> None:
+        self._is_rebalance_scheduled = False
+        if self._is_closing:
+            return
+        self._unserved = {lane: None for lane in self._unserved if lane.backlog}
+        self._crowded = {
+            lane: None for lane in self._crowded if self._is_crowded(lane, lane.active_runners())
+        }
+        placed = [(lane, each) for lane in self._lanes.values() for each in lane.handles]
+        for _, each in placed:
+            if each.runner.is_leaving and not each.runner.tasks and not each.is_ending:
+                each.end()
+        slots = self._slots()
+        moves = allocate_slots(
+            [_slot_of(lane, each) for lane, each in placed],
+            first=[SlotRequest(lane, lane.profile.rights.tenant) for lane in self._unserved],
+            further=[SlotRequest(lane, lane.profile.rights.tenant) for lane in self._crowded],
+            slots_max=self._settings.walled_runners_max or max(16, 4 * slots),
+            now=clocks.awake(),
+        )
+        for number in moves.end:
+            placed[number][1].end()
+        for number in moves.leave:
+            self._drain_runner(placed[number][1])
+        for lane, each in (placed[number] for number in moves.stay):
+            each.runner.is_leaving = False
+            self._serve(lane)
+            self._pool.on_ready(each.runner)
+        for requesting in moves.start:
+            assert isinstance(requesting, SandboxLane)
+            self._start_for(requesting)
+        self._fill_reserve()
+
+    def _serve(self, lane: SandboxLane) -> None:
+        """It has a runner, or will have."""
+        self._unserved.pop(lane, None)
+        self.ready_lanes[lane] = None
+
+    def _drain_runner(self, each: SandboxedRunner) -> None:
+        runner = each.runner
+        if not runner.is_leaving:
+            runner.is_leaving, each.draining_since = True, clocks.awake()
+            if runner.cpu > 1 and runner.process is not None:
+                runner.process.send(encode_frame(ToReturn()))
+
+    def _starting(self) -> int:
+        return sum(not each.is_loaded for each in self._all())
+
+    def _start_for(self, lane: SandboxLane) -> None:
+        spares = [] if lane.profile.rights.folders else [each for each in self._spares if not each.is_ending]
+        if spares:
+            each = max(spares, key=lambda each: each.is_loaded)
+            self._spares.remove(each)
+            each.assign_profile(lane.profile)
+        elif self._starting() > self._slots():
+            return  # more at once would only make each of them late
+        else:
+            try:
+                each = self._start(lane.profile)
+            except OSError as error:
+                self._start_failed(lane, str(error))
+                return
+        lane.handles.append(each)
+        self._serve(lane)
+
+    def _fill_reserve(self) -> None:
+        """One at a time, and not while a task waits for a start."""
+        if len(self._spares) >= self._settings.walled_reserve or clocks.awake() < self._reserve_from:
+            return
+        if not self._starting() and any(runner.is_ready for runner in self.runners()):
+            try:
+                self._spares.append(self._start(None))
+            except OSError as error:
+                self._start_failed(None, str(error))
+
+    def _start(self, profile: SandboxProfile | None) -> SandboxedRunner:
+        assert self._access_broker is not None
+        each = SandboxedRunner(
+            self._builder,
+            profile,
+            settings=self._settings,
+            access_broker=self._access_broker,
+            events=self._pool,
+            on_change=self._schedule_rebalance,
+            on_gone=self._on_exit,
+        )
+        self.runners_started += 1
+        return each
+
+    def _on_exit(self, each: SandboxedRunner, lost: LostRunner, failure: str) -> None:
+        lane = None if each.profile is None else self._lanes[each.profile]
+        (self._spares if lane is None else lane.handles).remove(each)
+        self._runner_exited.set()
+        if failure:
+            self._start_failed(lane, failure)
+        elif each.is_lost:
+            self.runners_lost += 1
+            log_loss(lost)
+        self._pool.on_lost(lost)
+        self._schedule_rebalance()
+
+    def _start_failed(self, lane: SandboxLane | None, why: str) -> None:
+        reason = f"no runner starts behind a wall: {why}"
+        log.error("runner does not start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        self._reserve_from = clocks.awake() + self._settings.restart_delay_s_max
+        if lane is not None:
+            lane.grows_from = self._reserve_from
+            for dispatch in lane.backlog.take_all() if not lane.active_runners() else ():
+                self._give_back(dispatch, reason)
+
+
+def _slot_of(lane: SandboxLane, each: SandboxedRunner) -> SandboxSlot:
+    runner, tenant = each.runner, lane.profile.rights.tenant
+    if each.is_ending:
+        return SandboxSlot(lane, tenant, "ending", 0.0)
+    if each.is_outdated or not runner.is_ready:
+        return SandboxSlot(lane, tenant, "kept", 0.0)
+    if runner.is_leaving:
+        return SandboxSlot(lane, tenant, "leaving", each.draining_since)
+    return (
+        SandboxSlot(lane, tenant, "busy", each.ready_at)
+        if runner.tasks
+        else SandboxSlot(lane, tenant, "idle", each.used_at)
+    )

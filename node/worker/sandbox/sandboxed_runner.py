@@ -1,0 +1,289 @@
+"""One walled runner as the node sees it, from its start to its death.
+
+    started ──► blank: its modules are loaded ──► fitted: its sockets are served ──► ended
+
+It may be given its cell at any time before it is fitted, and is never given another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import socket
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from node import clocks
+from node.authorization.evaluator import AuthorizationDecision
+from node.worker.broker.access_broker import NODE_REFUSAL_PREFIX, AccessBroker, AccessEvent, AccessSession
+from node.worker.http_steps.proxies import NO_PROXIES
+from node.worker.messages import (
+    FromBrokerRequest,
+    FromChunk,
+    FromFailed,
+    FromPlan,
+    FromRead,
+    FromReady,
+    FromResults,
+    FromRunner,
+)
+from node.worker.sandbox.builder import FIRST_PROCESS, SandboxBuilder
+from node.worker.sandbox.folders import FolderRefused
+from node.worker.sandbox.payload_server import SandboxPayloadServer
+from node.worker.sandbox.profiles import SandboxProfile
+from node.worker.sandbox.socket_handoff import SocketsInvalid, receive_sockets
+from node.worker.sandbox.view import is_within
+from node.worker.settings import MIB, WorkerSettings
+from node.worker.shared_page import CPU_LAST_STARTED
+from node.worker.supervision.child_process import LaunchSpec, exit_text
+from node.worker.supervision.runner_process import RunnerProcess, encode_settings_frame
+from node.worker.supervision.supervisor import (
+    KillReason,
+    LostRunner,
+    RunnerSlot,
+    SupervisorEvents,
+    runner_settings,
+)
+
+if TYPE_CHECKING:
+    from node.worker.connections.egress_proxy import EgressProxy
+
+log = logging.getLogger("thaiyyal.worker")
+
+folders_max: Final = 200
+"""That one runner is given."""
+_UNREAD_BYTES_MAX: Final = 256 * MIB  # beyond it a runner asks for what it does not read
+_LOAD_FAILURE_HINT: Final = (
+    "a module has no network there while it loads, and no files but those of --wall-read"
+)
+
+
+class SandboxedRunner:
+    """The pool gets `runner`, and its events once it is fitted. Nothing that it says of plans is believed."""
+
+    def __init__(
+        self,
+        builder: SandboxBuilder,
+        profile: SandboxProfile | None,
+        *,
+        settings: WorkerSettings,
+        access_broker: AccessBroker,
+        events: SupervisorEvents,
+        on_change: Callable[[], None],
+        on_gone: Callable[[SandboxedRunner, LostRunner, str], None],
+        keep: Callable[[LaunchSpec], LaunchSpec] | None = None,
+    ) -> None:
+        """Starts it. `on_change`: it has become blank or fitted; `on_gone` is told why if it never was fitted; `keep`
+        puts it below a keeper. Raises OSError."""
+        self.profile = profile
+        self.runner: Final = RunnerSlot(-1, is_sandboxed=True)
+        self.is_loaded = False
+        self.is_lost = False  # it was fitted, and died without being told to
+        self.ready_at = self.used_at = self.draining_since = clocks.awake()
+        self.is_outdated = False  # the rules have changed: no task will have its cell again
+        self._settings = settings
+        self._access_broker = access_broker
+        self._events = events
+        self._on_change = on_change
+        self._on_gone = on_gone
+        self._loop = asyncio.get_running_loop()
+        self._egress_proxy: EgressProxy | None = None
+        self._refused: dict[str, str] = {}  # folders, with why
+        self._start_error = ""
+        self._first_cpu_task = (0, 0.0)  # its ticket, and since when it is the first
+        with contextlib.ExitStack() as stack:
+            launch = stack.enter_context(
+                builder.launch(self._open_folders(builder, stack), has_limit_supervisor=keep is not None)
+            )
+            launch = launch if keep is None else keep(launch)
+            self._handoff, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+            stack.enter_context(theirs)
+            initial_settings = replace(
+                runner_settings(settings, builder.import_path),
+                parent_pid=FIRST_PROCESS,
+                http_clients={},
+                proxies=NO_PROXIES,
+                user=None,
+                payload_dir="",
+                handoff_fd=theirs.fileno(),
+            )
+            launch = launch._replace(descriptors=(*launch.descriptors, theirs.fileno()))
+            try:
+                self._process = self.runner.process = RunnerProcess(
+                    initial_settings, builder.environment, self, launch
+                )
+            except OSError:
+                self._handoff.close()
+                raise
+        self._handoff.setblocking(False)
+        self._payload_server = SandboxPayloadServer(Path(settings.payload_dir), self._process)
+        self._start_timer = self._loop.call_later(settings.start_timeout_s, self._on_start_timeout)
+
+    @property
+    def is_ending(self) -> bool:
+        """It has been killed."""
+        return self.runner.is_retired or self.runner.kill_reason is not None
+
+    def assign_profile(self, profile: SandboxProfile) -> None:
+        """A blank one is for this from here on; it has no folders."""
+        self.profile = profile
+        if self.is_loaded:
+            self._start_timer = self._loop.call_later(self._settings.start_timeout_s, self._on_start_timeout)
+            self._send_setup(profile)
+
+    def end(self) -> None:
+        """With all that its steps have started."""
+        self.runner.is_retired = True
+        self._process.kill()
+
+    def report_folder_access(self, session: AccessSession) -> None:
+        """No step asks for a folder: it has them from its start, or lacks them."""
+        assert self.profile is not None
+        for folder in self.profile.rights.folders:
+            for step in session.kind.python_steps:
+                verdict = self._access_broker.verdict(session, step, "write", folder)
+                if verdict.answer == "yes":
+                    if folder in self._refused:
+                        verdict = AuthorizationDecision(
+                            "no", problem=NODE_REFUSAL_PREFIX + self._refused[folder]
+                        )
+                    self._access_broker.report_access(AccessEvent(session, step, "write", folder, verdict))
+
+    def end_if_overdue(self, now: float) -> None:
+        """The watchdog goes by a page that steps can write to. This goes by the node's own clock."""
+        tasks, slack_s = self.runner.tasks, self._settings.loop_stall_s_max + 1.0
+        first = next((ticket for ticket, dispatch in tasks.items() if not dispatch.is_io), 0)
+        if first != self._first_cpu_task[0]:
+            self._first_cpu_task = (first, now)
+        for ticket, dispatch in tasks.items():
+            if dispatch.is_io or ticket == first:
+                since = dispatch.assigned_at if dispatch.is_io else self._first_cpu_task[1]
+                if now - since > dispatch.allowed_s + slack_s:
+                    error = dispatch.error("timeout", dispatch.overrun_message())
+                    self.runner.kill(
+                        KillReason("runner_hung", "a task in it took longer than its limit", ticket, error)
+                    )
+
+    # ---- RunnerEvents
+
+    def on_message(self, process: RunnerProcess, message: FromRunner) -> None:
+        if not self.runner.is_ready:
+            self._on_startup_message(message)
+        elif (
+            isinstance(message, FromBrokerRequest | FromRead | FromChunk)
+            and process.unsent_bytes > _UNREAD_BYTES_MAX
+        ):
+            self.on_garbage(process, "one more question, while it does not read the answers")
+        elif isinstance(message, FromRead | FromChunk):
+            if not self._payload_server.handle_request(self.runner.tasks.get(message.ticket), message):
+                self.on_garbage(process, "a question for a big value that none of its tasks waits for")
+        elif not isinstance(message, FromPlan | FromReady | FromFailed):
+            if isinstance(message, FromResults) and self._egress_proxy is not None:
+                self.used_at = clocks.awake()
+                self._egress_proxy.accept_pending()  # what a step has sent just before its end
+            self._events.on_message(self.runner, message)
+
+    def on_garbage(self, process: RunnerProcess, reason: str) -> None:
+        self._events.on_garbage(self.runner, reason)
+
+    def on_output(self, process: RunnerProcess, stream: str, text: str) -> None:
+        if self.runner.is_ready:
+            self._events.on_output(self.runner, stream, text)
+        elif stream == "stderr":
+            self._start_error = text[:500]
+
+    def on_death(self, process: RunnerProcess, status: int) -> None:
+        self._start_timer.cancel()
+        self._close_handoff()
+        self._payload_server.close()
+        if self._egress_proxy is not None:
+            self._egress_proxy.close()
+        failure = ""
+        if not self.runner.is_ready and not self.runner.is_retired:
+            failure = self._start_error or f"it ended while it started: {exit_text(status)}"
+        elif not self.runner.is_retired:
+            self.is_lost = True
+        self._on_gone(self, self.runner.record_exit(status), failure)
+
+    # ---- its start
+
+    def _open_folders(self, builder: SandboxBuilder, stack: contextlib.ExitStack) -> dict[str, int]:
+        opened: dict[str, int] = {}
+        if self.profile is None:
+            return opened
+        for folder in sorted(self.profile.rights.folders):
+            if any(is_within(folder, above) for above in opened):
+                continue
+            try:
+                if len(opened) >= folders_max:
+                    raise FolderRefused(f"the step has too many folders (limit: folders_max={folders_max})")
+                opened[folder] = builder.folders.open(folder, self.profile.rights.tenant)
+                stack.callback(os.close, opened[folder])
+            except FolderRefused as error:
+                self._refused[folder] = str(error)
+        return opened
+
+    def _on_startup_message(self, message: FromRunner) -> None:
+        if isinstance(message, FromFailed):
+            self._start_error = f"{message.message[:2000]}; {_LOAD_FAILURE_HINT}"
+        elif isinstance(message, FromReady) and not self.is_loaded:
+            self.is_loaded = True
+            if self.profile is None:
+                self._start_timer.cancel()
+            else:
+                self._send_setup(self.profile)
+            self._on_change()
+
+    def _send_setup(self, profile: SandboxProfile) -> None:
+        setup = profile.setup_message(self._settings)
+        self._process.has_secrets = bool(setup.http_clients)
+        self._process.send(encode_settings_frame(setup))
+        self._loop.add_reader(self._handoff.fileno(), self._take_sockets, profile)
+
+    def _take_sockets(self, profile: SandboxProfile) -> None:
+        from node.worker.connections.egress_proxy import EgressProxy
+
+        try:
+            resolver, *listeners = receive_sockets(self._handoff, profile.rights.ports)
+        except SocketsInvalid as error:
+            self._start_error = self._start_error or f"its sockets are of no use: {error}"
+            self._process.kill()
+            return
+        finally:
+            self._close_handoff()
+        self._start_timer.cancel()
+        self._egress_proxy = EgressProxy(
+            access_broker=self._access_broker,
+            settings=self._settings,
+            rights=profile.rights,
+            resolver=resolver,
+            listeners=listeners,
+            sessions=self._access_sessions,
+        )
+        self.runner.is_ready = True
+        self.ready_at = self.used_at = clocks.awake()
+        self._events.on_ready(self.runner)
+        self._on_change()
+
+    def _access_sessions(self) -> list[AccessSession]:
+        last_started = self._process.page.words[CPU_LAST_STARTED] if self.runner.tasks else 0
+        tasks = self.runner.tasks.values()
+        return [
+            each.access_session
+            for each in tasks
+            if each.access_session is not None and each.has_started(last_started)
+        ]
+
+    def _on_start_timeout(self) -> None:
+        self._start_error = f"it was not ready after {self._settings.start_timeout_s:g} s"
+        self._process.kill()
+
+    def _close_handoff(self) -> None:
+        if self._handoff.fileno() >= 0:
+            self._loop.remove_reader(self._handoff.fileno())
+            self._handoff.close()

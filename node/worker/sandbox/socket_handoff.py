@@ -1,0 +1,48 @@
+"""The node's end of the socket through which a walled runner hands out, once, the sockets that it has bound."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+from collections.abc import Sequence
+from typing import Final
+
+from thaiyyal.host.limits import EVERY_ADDRESS, RESOLVER
+
+ports_max: Final = 250
+"""That the rules name for one task: their listeners come in one message."""
+
+
+class SocketsInvalid(Exception):
+    """What came is not what was asked for."""
+
+
+def receive_sockets(handoff: socket.socket, ports: Sequence[int]) -> list[socket.socket]:
+    """The resolver's, then a listener for each port; none blocks. Raises SocketsInvalid, with nothing left open."""
+    expected = [(socket.SOCK_DGRAM, socket.IPPROTO_UDP, RESOLVER)]
+    expected += [(socket.SOCK_STREAM, socket.IPPROTO_TCP, (EVERY_ADDRESS, port)) for port in ports]
+    descriptors: list[int] = []
+    taken: list[socket.socket] = []
+    try:
+        descriptors += socket.recv_fds(handoff, 16, len(expected) + 1)[1]
+        if len(descriptors) != len(expected):
+            raise SocketsInvalid(f"{len(descriptors)} sockets came, not {len(expected)}")
+        for kind, protocol, address in expected:
+            each = socket.socket(fileno=descriptors[0])
+            descriptors.pop(0)
+            taken.append(each)
+            listens = bool(each.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
+            found = (each.family, each.type, each.proto, each.getsockname(), listens)
+            if found != (socket.AF_INET, kind, protocol, address, kind == socket.SOCK_STREAM):
+                raise SocketsInvalid(f"another socket came than that for port {address[1]}")
+            each.set_inheritable(False)
+            each.setblocking(False)
+    except (OSError, SocketsInvalid) as error:
+        for each in taken:
+            each.close()
+        for descriptor in descriptors:
+            with contextlib.suppress(OSError):
+                os.close(descriptor)
+        raise SocketsInvalid(str(error)) from None
+    return taken

@@ -1,0 +1,131 @@
+"""What a pool has for its owner (outcomes, heartbeats, lines of steps), collected and delivered once per turn of the
+loop."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from node.language.messages import try_number_of
+from node.values.encrypted_format import redact_encrypted_texts
+from node.worker.messages import FromHeartbeat, FromLog, LogLine, Stream, TaskHeartbeat, TaskOutcome
+from node.worker.shared_page import CPU_TICKET
+from node.worker.supervision.supervisor import RunnerSlot
+
+log = logging.getLogger("thaiyyal.worker")
+
+WITHHELD: Final = (
+    "… (a line that did not come through Python is withheld: it might hold sealed values or secrets)"
+)
+OnResults = Callable[[list[TaskOutcome]], None]
+
+
+class PoolOutputBuffer:
+    """Of one pool."""
+
+    def __init__(
+        self,
+        on_results: OnResults,
+        on_heartbeats: Callable[[list[TaskHeartbeat]], None] | None,
+        on_logs: Callable[[list[LogLine]], None],
+    ) -> None:
+        self._on_results = on_results
+        self._on_heartbeats = on_heartbeats
+        self._on_logs = on_logs
+        self.outcomes: list[TaskOutcome] = []
+        """That are not delivered yet."""
+        self._heartbeats: list[TaskHeartbeat] = []
+        self._log_lines: list[LogLine] = []
+        self._delivery_is_scheduled = False
+
+    def take_outcome(self, outcome: TaskOutcome) -> None:
+        self.outcomes.append(outcome)
+        if not self._delivery_is_scheduled:
+            self._schedule_delivery()
+
+    def take_heartbeat(self, runner: RunnerSlot, message: FromHeartbeat) -> None:
+        dispatch = runner.tasks.get(message.ticket)
+        if dispatch is not None:
+            self.heartbeat(TaskHeartbeat(*dispatch.key, message.details))
+
+    def heartbeat(self, heartbeat: TaskHeartbeat) -> None:
+        if self._on_heartbeats is not None:
+            self._heartbeats.append(heartbeat)
+            self._schedule_delivery()
+
+    def take_output(self, runner: RunnerSlot, stream: str, text: str) -> None:
+        assert runner.process is not None
+        ticket = runner.process.page.words[CPU_TICKET]
+        if runner.process.keys or runner.process.has_secrets:
+            text = WITHHELD  # it came past the runner's own code, which would have sealed it
+        named: Stream = "stderr" if stream == "stderr" else "stdout"
+        self._add_line(runner, FromLog(ticket, named, text))
+
+    def take_log(self, runner: RunnerSlot, message: FromLog) -> None:
+        assert runner.process is not None
+        is_stray = (
+            runner.is_sandboxed and message.ticket not in runner.tasks
+        )  # as those of a step's threads are
+        if not is_stray or runner.process.output_budget_allows(len(message.text) + 1):
+            self._add_line(runner, message)
+
+    def _add_line(self, runner: RunnerSlot, message: FromLog) -> None:
+        assert runner.process is not None
+        line = LogLine(message.text, message.stream, runner.process.pid, fields=message.fields)
+        dispatch = runner.tasks.get(message.ticket)
+        if dispatch is not None:
+            step = message.step or (dispatch.profile.kind.step_id if dispatch.profile is not None else "")
+            execution_id, segment, path, attempt = dispatch.key
+            line = LogLine(
+                message.text,
+                message.stream,
+                runner.process.pid,
+                execution_id,
+                segment,
+                path,
+                try_number_of(attempt),
+                fields=message.fields,
+                step=step,
+            )
+        self._log_lines.append(line)
+        self._schedule_delivery()
+
+    def _schedule_delivery(self) -> None:
+        if not self._delivery_is_scheduled:
+            self._delivery_is_scheduled = True
+            asyncio.get_running_loop().call_soon(self.deliver)
+
+    def deliver(self) -> None:
+        self._delivery_is_scheduled = False
+        if self._log_lines:
+            lines, self._log_lines = self._log_lines, []
+            self._on_logs(lines)
+        if self._heartbeats and self._on_heartbeats is not None:
+            heartbeats, self._heartbeats = self._heartbeats, []
+            self._on_heartbeats(heartbeats)
+        if self.outcomes:
+            outcomes, self.outcomes = self.outcomes, []
+            self._on_results(outcomes)
+
+
+def log_to_logger(lines: Iterable[LogLine]) -> None:
+    """What steps log and print, as lines of the node's own log."""
+    for line in lines:
+        level = logging.WARNING if line.stream == "stderr" else logging.INFO
+        extra: dict[str, object] = {"event": f"step.{line.stream}", "runner_pid": line.runner_pid}
+        if line.execution_id is not None:
+            extra |= {
+                "execution_id": line.execution_id,
+                "step_id": line.step,
+                "segment": line.segment,
+                "path": line.path,
+                "attempt": line.attempt,
+            }
+        if line.fields:
+            extra["fields"] = {
+                name: redact_encrypted_texts(value) if isinstance(value, str) else value
+                for name, value in line.fields.items()
+            }
+        log.log(level, "%s", redact_encrypted_texts(line.text), extra=extra)

@@ -1,0 +1,189 @@
+"""Tasks that wait for secrets: before they get a runner, and in one.
+
+    plan known ──► the rules are asked for each `secrets.NAME` ──► linked ones are fetched ──► backlog
+                                  └──► refused                              └──► denied by the store
+
+What a step will ask for by `ctx.secret` is fetched here too, where the stores expect that it would wait for it. One
+that waits in its runner all the same has a stand-in started for that runner. Leaders hear of each wait, as a heartbeat.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Mapping
+from typing import Any, Final, Protocol
+
+from node.errors import ThaiyyalError
+from node.language.v2.expressions.scope import step_secret_key
+from node.worker.broker.access_broker import AccessBroker, AccessSession, is_retryable_broker_error
+from node.worker.messages import StepError, TaskHeartbeat, TaskKey
+from node.worker.scheduling.dispatch import Dispatch
+
+log = logging.getLogger("thaiyyal.worker")
+
+waiting_max: Final = 10_000
+"""Tasks that wait for stores and leave their room to others; further ones count as any that are here."""
+extra_runners_max: Final = 16
+"""Runners beyond the slots, for those in which steps wait for stores."""
+CHECK_INTERVAL_S: Final = 1.0
+_LINGER_CHECKS: Final = 30  # a stand-in stays so long after it was needed
+
+
+class PendingSecretsListener(Protocol):
+    """The pool."""
+
+    def on_secrets_resolved(self, dispatch: Dispatch, error: StepError | None) -> None:
+        """A task that was kept has its secrets, or fails."""
+
+    def on_waiting(self, heartbeat: TaskHeartbeat) -> None: ...
+
+    def on_extra_runners(self, count: int) -> None:
+        """From here on so many runners are wanted beyond the slots."""
+
+
+class PendingSecrets:
+    """Of one pool."""
+
+    def __init__(
+        self,
+        access_broker: AccessBroker,
+        listener: PendingSecretsListener,
+        tasks: Mapping[TaskKey, Dispatch],
+        io_tasks_max: int,
+    ) -> None:
+        self._access_broker = access_broker
+        self._listener = listener
+        self._tasks = tasks
+        self._io_share = max(io_tasks_max // 2, 1)  # so many that await fill a runner
+        self.fetches: dict[Dispatch, asyncio.Task[None]] = {}
+        self._waiting: dict[TaskKey, AccessSession] = {}
+        self._extra_runners = 0
+        self._checks_left = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def extra_capacity(self) -> int:
+        """How many more tasks the pool takes for those that wait."""
+        return min(len(self._waiting), waiting_max)
+
+    def defer_if_needed(self, dispatch: Dispatch) -> bool:
+        """False: it may go to a runner now. True: `on_passed` follows, unless it is forgotten."""
+        session, access_broker = dispatch.access_session, self._access_broker
+        if session is None:
+            return False
+        reads = session.kind.secret_reads
+        if not reads and not access_broker.has_links(session.tenant):
+            return False
+        needed = []
+        for step, name in reads:
+            try:
+                access_broker.check(session, step, "secret", name)
+            except ThaiyyalError as error:
+                self._listener.on_secrets_resolved(dispatch, _error_of(step, error))
+                return True
+            if name not in (dispatch.linked_secrets or ()) and access_broker.is_linked(session.tenant, name):
+                needed.append((step, name))
+        expected = access_broker.expected(session)
+        if not needed and not expected:
+            return False
+        work = self.fetches[dispatch] = session.run(self._fetch(dispatch, session, needed, expected))
+        work.add_done_callback(lambda _: self._fetched(dispatch, work))
+        return True
+
+    def secrets(self, dispatch: Dispatch) -> dict[str, Any] | None:
+        """What goes to the runner with a task that has passed. None: it is kept after all, as one of them has been
+        linked since. Raises ThaiyyalError."""
+        session = dispatch.access_session
+        if session is None:
+            return {}
+        names = {name for _, name in session.kind.secret_reads}
+        found = self._access_broker.stored_secrets(session.tenant, names) | (dispatch.linked_secrets or {})
+        if not names <= found.keys() and self.defer_if_needed(dispatch):
+            return None
+        session.fetched_secrets += [each for each in found.items() if each not in session.fetched_secrets]
+        return found
+
+    def forget(self, dispatch: Dispatch) -> bool:
+        """The task is kept no more; False if it was not."""
+        work = self.fetches.pop(dispatch, None)
+        if work is not None:
+            work.cancel()
+        return work is not None
+
+    def close(self) -> None:
+        """No more is told."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    async def _fetch(
+        self,
+        dispatch: Dispatch,
+        session: AccessSession,
+        needed: list[tuple[str, str]],
+        expected: list[tuple[str, str]],
+    ) -> None:
+        found: dict[str, Any] = {}
+        for step, name in needed:
+            try:
+                value = await self._access_broker.fetch(session, step, "secret", name)
+            except ThaiyyalError as error:
+                self._resolve(dispatch, _error_of(step, error))
+                return
+            if found.setdefault(name, value) != value:
+                found[step_secret_key(name, step)] = value
+        for step, name in expected:
+            with contextlib.suppress(ThaiyyalError):  # the step hears of it, should it ask
+                await self._access_broker.fetch(session, step, "secret", name)
+        dispatch.linked_secrets = (dispatch.linked_secrets or {}) | found
+        session.waited_before = 0.0
+        self._resolve(dispatch, None)
+
+    def _fetched(self, dispatch: Dispatch, work: asyncio.Task[None]) -> None:
+        if not work.cancelled() and (error := work.exception()) is not None:
+            log.error("the door has failed", exc_info=error, extra={"event": "worker.door_failed"})
+            self._resolve(dispatch, dispatch.error("internal", "the node has failed to fetch a secret"))
+
+    def _resolve(self, dispatch: Dispatch, error: StepError | None) -> None:
+        if self.fetches.pop(dispatch, None) is not None:
+            self._listener.on_secrets_resolved(dispatch, error)
+
+    # ---- waits
+
+    def wait_has_changed(self, session: AccessSession) -> None:
+        """For `Visit.on_wait`."""
+        if session.waits_for:
+            self._waiting[session.key] = session
+            if self._timer is None:
+                self._timer = asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._check_waits)
+        elif self._waiting.get(session.key) is session:
+            del self._waiting[session.key]
+        if not session.is_over:
+            self._report_wait(session)
+
+    def _report_wait(self, session: AccessSession) -> None:
+        self._listener.on_waiting(TaskHeartbeat(*session.key, None, session.waits_for))
+
+    def _check_waits(self) -> None:
+        """Say each wait again, as the leader may be a new one; and see to the stand-ins."""
+        blocking = awaiting = 0
+        for key, session in self._waiting.items():
+            self._report_wait(session)
+            dispatch = self._tasks.get(key)
+            if dispatch is not None and dispatch.runner is not None and dispatch.frame.size is None:
+                awaiting += dispatch.is_io
+                blocking += not dispatch.is_io
+        wanted = min(blocking + awaiting // self._io_share, extra_runners_max)
+        self._checks_left = _LINGER_CHECKS if wanted >= self._extra_runners else self._checks_left - 1
+        if wanted > self._extra_runners or not self._checks_left:
+            self._extra_runners = wanted
+            self._listener.on_extra_runners(wanted)
+        is_active = self._waiting or self._extra_runners
+        self._timer = (
+            asyncio.get_running_loop().call_later(CHECK_INTERVAL_S, self._check_waits) if is_active else None
+        )
+
+
+def _error_of(step: str, error: ThaiyyalError) -> StepError:
+    return StepError(error.code, error.message, step, is_retryable_broker_error(error))

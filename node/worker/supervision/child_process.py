@@ -1,0 +1,238 @@
+"""A child of the node that runs the code of users, a runner or a host: started, spoken to, killed, buried."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Mapping, Sequence
+from typing import IO, Final, NamedTuple
+
+from node.descriptors import open_process
+
+READ_BYTES: Final = 256 * 1024
+OUTPUT_LINE_BYTES_MAX: Final = 8192  # of what C code writes to a runner's standard streams
+OUTPUT_BYTES_PER_S_MAX: Final = 65_536  # beyond it lines are dropped, with one that says so
+SANDBOX_EXIT_GRACE_S: Final = 1.0
+
+
+class LaunchSpec(NamedTuple):
+    """What puts a runner behind a wall or below a keeper: the words before its own command, and the descriptors that
+    they name."""
+
+    command: Sequence[str] = ()
+    descriptors: tuple[int, ...] = ()
+    has_limit_supervisor: bool = False  # the child is held/keeper.py
+
+
+class ChildProcess:
+    """The process and the sockets to it. A subclass makes sense of what it says."""
+
+    def __init__(
+        self,
+        launch: LaunchSpec,
+        arguments: Sequence[str],
+        environment: Mapping[str, str],
+        *,
+        is_sandboxed: bool,
+    ) -> None:
+        """Starts `launch` at once, with its inbox and outbox before the arguments. Needs a running event loop; call it
+        on the thread that lives longest, because the death of the starting thread ends the child. Raises OSError."""
+        self._loop = asyncio.get_running_loop()
+        self._unsent = bytearray()
+        self._is_readable = True
+        self._is_sandboxed = is_sandboxed
+        self._has_limit_supervisor = launch.has_limit_supervisor
+        self._reap_timer: asyncio.TimerHandle | None = None
+        self.is_dead = False
+        self._inbox, their_inbox = socket.socketpair()
+        self._outbox, their_outbox = socket.socketpair()
+        with their_inbox, their_outbox:
+            descriptors = (their_inbox.fileno(), their_outbox.fileno())
+            self._process = subprocess.Popen(  # noqa: S603 - our own interpreter and module
+                [*launch.command, *map(str, descriptors), *arguments],
+                pass_fds=descriptors + launch.descriptors,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env=dict(environment),
+                start_new_session=True,
+            )
+        self.pid = self._process.pid
+        self._pidfd = open_process(self.pid)
+        self._output_since, self._output_bytes_left = 0.0, OUTPUT_BYTES_PER_S_MAX
+        self._outputs: dict[IO[bytes], tuple[str, bytearray]] = {}
+        self._watch()
+
+    def _on_data(self, received: bytes) -> None:
+        """It has sent this."""
+        raise NotImplementedError
+
+    def _on_output_line(self, stream: str, text: str) -> None:
+        """A line on its standard output or error."""
+        raise NotImplementedError
+
+    def _on_exit(self, status: int) -> None:
+        """All that it has sent was taken."""
+        raise NotImplementedError
+
+    def _watch(self) -> None:
+        self._inbox.setblocking(False)
+        self._outbox.setblocking(False)
+        self._loop.add_reader(self._outbox.fileno(), self._read)
+        self._loop.add_reader(self._pidfd, self._on_pidfd_ready)
+        for name, pipe in (("stdout", self._process.stdout), ("stderr", self._process.stderr)):
+            assert pipe is not None
+            os.set_blocking(pipe.fileno(), False)
+            self._outputs[pipe] = (name, bytearray())
+            self._loop.add_reader(pipe.fileno(), self._read_output, pipe)
+
+    @property
+    def unsent_bytes(self) -> int:
+        """What the runner has not taken yet: it does not read fast enough."""
+        return len(self._unsent)
+
+    def send(self, frames: bytes | bytearray) -> None:
+        """Hand over one or several frames, in one system call when the socket takes them."""
+        if self.is_dead:
+            return
+        if self._unsent:
+            self._unsent += frames
+            return
+        try:
+            sent = self._inbox.send(frames)
+        except BlockingIOError:
+            sent = 0
+        except OSError:  # it is dying: its death will be reported
+            return
+        if sent < len(frames):
+            self._unsent += memoryview(frames)[sent:]
+            self._loop.add_writer(self._inbox.fileno(), self._write)
+
+    def kill(self) -> None:
+        """SIGKILL to it and to what its steps have started; `_died` follows."""
+        if not self.is_dead:
+            with contextlib.suppress(ProcessLookupError):
+                if self._has_limit_supervisor:  # it kills them, and ends last
+                    os.kill(self.pid, signal.SIGTERM)
+                    os.kill(self.pid, signal.SIGCONT)
+                else:
+                    os.killpg(self.pid, signal.SIGKILL)
+
+    def _write(self) -> None:
+        try:
+            sent = self._inbox.send(self._unsent)
+        except BlockingIOError:
+            return
+        except OSError:
+            sent = len(self._unsent)
+        del self._unsent[:sent]
+        if not self._unsent:
+            self._loop.remove_writer(self._inbox.fileno())
+
+    def _read(self) -> None:
+        self._read_once()
+
+    def _read_once(self) -> bool:
+        """Deliver what one read gives; False when there was nothing."""
+        if not self._is_readable:
+            return False
+        try:
+            received = self._outbox.recv(READ_BYTES)
+        except BlockingIOError:
+            return False
+        except OSError:
+            received = b""
+        if not received:  # its death follows, or it has closed the socket by itself
+            self._stop_reading()
+            return False
+        self._on_data(received)
+        return True
+
+    def _stop_reading(self) -> None:
+        if self._is_readable:
+            self._is_readable = False
+            self._loop.remove_reader(self._outbox.fileno())
+            if self._reap_timer is not None:
+                self._reap_timer.cancel()
+                self._loop.call_soon(self._reap)
+
+    def _read_output(self, pipe: IO[bytes]) -> None:
+        name, pending = self._outputs[pipe]
+        try:
+            received = os.read(pipe.fileno(), READ_BYTES)
+        except BlockingIOError:
+            return
+        if not received:
+            self._loop.remove_reader(pipe.fileno())
+            received = b"\n" if pending else b""
+        pending += received
+        *lines, rest = bytes(pending).split(b"\n")
+        if len(rest) > OUTPUT_LINE_BYTES_MAX:
+            lines.append(rest)
+            rest = b""
+        pending[:] = rest
+        for line in lines:
+            if line and self.output_budget_allows(len(line)):
+                text = line[:OUTPUT_LINE_BYTES_MAX].decode("utf-8", "replace")
+                self._on_output_line(name, text)
+
+    def output_budget_allows(self, size: int) -> bool:
+        """For a line that no attempt's own budget counts."""
+        now = self._loop.time()
+        if now - self._output_since > 1.0:
+            self._output_since, self._output_bytes_left = now, OUTPUT_BYTES_PER_S_MAX
+        if self._output_bytes_left <= 0:
+            return False
+        self._output_bytes_left -= size
+        if self._output_bytes_left <= 0:
+            self._on_output_line("stderr", "… (the runner prints too much; the rest is dropped)")
+            return False
+        return True
+
+    def _on_pidfd_ready(self) -> None:
+        """Behind a wall the process that has ended is bubblewrap. The runner may be a moment behind, and start one more
+        task in it: it is gone when its socket is closed."""
+        self._loop.remove_reader(self._pidfd)
+        if self._is_sandboxed and self._is_readable:
+            self.kill()
+            self._reap_timer = self._loop.call_later(SANDBOX_EXIT_GRACE_S, self._reap)
+        else:
+            self._reap()
+
+    def _reap(self) -> None:
+        """Deliver its last words, release everything, report."""
+        self._reap_timer = None
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            # What its steps have started dies with it; before `wait` makes its id free for others.
+            os.killpg(self.pid, signal.SIGKILL)
+        status = self._process.wait()
+        if self._is_sandboxed and 128 < status <= 128 + signal.SIGRTMAX:
+            status = 128 - status  # as bubblewrap tells of a signal
+        while self._read_once():
+            pass
+        self.is_dead = True
+        self._stop_reading()
+        self._loop.remove_writer(self._inbox.fileno())
+        for pipe in self._outputs:
+            self._read_output(pipe)
+            self._loop.remove_reader(pipe.fileno())
+            pipe.close()
+        os.close(self._pidfd)
+        self._inbox.close()
+        self._outbox.close()
+        self._on_exit(status)
+
+
+def exit_text(status: int) -> str:
+    """How a process ended, for people."""
+    if status >= 0:
+        return f"exit status {status}"
+    try:
+        name = signal.Signals(-status).name
+    except ValueError:
+        name = "unknown"
+    return f"signal {-status} ({name})"

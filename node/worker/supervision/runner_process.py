@@ -1,0 +1,125 @@
+"""One runner process as the node sees it: its messages, and the plans that it has. Decides nothing about tasks.
+
+Everything runs on the node's event loop; the owner (`pool.py`) gets calls of its `RunnerEvents`.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import OrderedDict
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+import msgspec
+
+from node.language.packages.descriptions import PackageDescription
+from node.values.encryption import TenantKeys
+from node.worker.frames import FrameInvalid, FrameSplitter, encode_frame
+from node.worker.messages import FromRunner, RunnerSettings, ToForget, ToPlan, ToSandboxSetup
+from node.worker.shared_page import SharedPage, create_page
+from node.worker.supervision.child_process import ChildProcess, LaunchSpec
+
+_decoder: Final = msgspec.msgpack.Decoder(FromRunner)
+
+
+_DIRECT_LAUNCH: Final = LaunchSpec()
+
+
+class RunnerEvents(Protocol):
+    """What a runner process tells its owner."""
+
+    def on_message(self, runner: RunnerProcess, message: FromRunner) -> None: ...
+
+    def on_garbage(self, runner: RunnerProcess, reason: str) -> None:
+        """It sent what is no message; nothing more will be read from it."""
+
+    def on_output(self, runner: RunnerProcess, stream: str, text: str) -> None:
+        """A line on its standard output or error that did not come through Python."""
+
+    def on_death(self, runner: RunnerProcess, status: int) -> None:
+        """It is gone, every message that it sent has been delivered. `status`: as in subprocess, -9 for SIGKILL."""
+
+
+class RunnerProcess(ChildProcess):
+    """A child process that runs `node.worker.runner`, and the sockets to it."""
+
+    def __init__(
+        self,
+        settings: RunnerSettings,
+        environment: Mapping[str, str],
+        events: RunnerEvents,
+        launch: LaunchSpec = _DIRECT_LAUNCH,
+    ) -> None:
+        """Starts the process at once. Raises OSError."""
+        self._events = events
+        self._splitter = FrameSplitter(settings.frame_bytes_max)
+        # hash -> bytes of JSON, least recently used first
+        self.plans: OrderedDict[bytes, int] = OrderedDict()
+        self.plan_bytes = 0
+        self.keys: dict[str, TenantKeys] = {}  # that it was given, by tenant
+        self.has_secrets = False  # or marked values; of a task, now or before
+        page_descriptor = create_page()
+        try:
+            self.page = SharedPage(page_descriptor)
+            command = [*launch.command, sys.executable, "-P", "-m", "node.worker.runner"]
+            super().__init__(
+                LaunchSpec(command, (page_descriptor, *launch.descriptors), launch.has_limit_supervisor),
+                [str(page_descriptor), str(settings.frame_bytes_max)],
+                environment,
+                is_sandboxed=settings.is_sandboxed,
+            )
+        finally:
+            os.close(page_descriptor)
+        if launch.has_limit_supervisor and not settings.is_sandboxed:
+            settings = msgspec.structs.replace(settings, parent_pid=self.pid)
+        self.send(encode_settings_frame(settings))
+
+    def frames_for_plan(
+        self, plan_hash: bytes, definition: bytes, packages: tuple[PackageDescription, ...] = ()
+    ) -> bytearray:
+        """Frames that make the runner know the plan, none if it does."""
+        if plan_hash in self.plans:
+            self.plans.move_to_end(plan_hash)
+            return bytearray()
+        self.plans[plan_hash] = len(definition)
+        self.plan_bytes += len(definition)
+        return encode_frame(ToPlan(plan_hash, definition, packages))
+
+    def frames_to_forget(self, *, plans_max: int, bytes_max: int) -> bytearray:
+        """Frames that make the runner forget the least used plans beyond the bounds.
+
+        A runner resolves plans as it reads tasks: one may be forgotten while its tasks still run, but not before they
+        are sent.
+        """
+        frames = bytearray()
+        while len(self.plans) > 1 and (len(self.plans) > plans_max or self.plan_bytes > bytes_max):
+            forgotten, size = self.plans.popitem(last=False)
+            self.plan_bytes -= size
+            frames += encode_frame(ToForget(forgotten))
+        return frames
+
+    def forget_plan(self, plan_hash: bytes) -> None:
+        """Next time the plan is sent again, and answered again."""
+        self.plan_bytes -= self.plans.pop(plan_hash, 0)
+
+    def _on_data(self, received: bytes) -> None:
+        try:
+            for body in self._splitter.feed(received):
+                self._events.on_message(self, _decoder.decode(body))
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, FrameInvalid) as error:
+            self._stop_reading()
+            self._events.on_garbage(self, str(error))
+
+    def _on_output_line(self, stream: str, text: str) -> None:
+        self._events.on_output(self, stream, text)
+
+    def _on_exit(self, status: int) -> None:
+        self._events.on_death(self, status)
+        self.page.close()
+
+
+def encode_settings_frame(settings: RunnerSettings | ToSandboxSetup) -> bytes:
+    """The first frames to a runner, which have no tags."""
+    body = msgspec.msgpack.encode(settings)
+    return len(body).to_bytes(4, "little") + body

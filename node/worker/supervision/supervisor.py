@@ -1,0 +1,344 @@
+"""Keeps the runner processes of a pool alive: starts them, and replaces at once those that die.
+
+A runner that dies while it starts is tried again after a delay that doubles; at the node's own start that is final,
+because a module that does not load will not load later either. Knows nothing of what tasks are.
+
+There are `count` slots, the first ones of `runners`; `resize` changes that. A runner beyond them is *leaving*: it gets
+nothing more, and ends when it has nothing left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from node import clocks
+from node.errors import ThaiyyalError
+from node.worker.autoscaling.load import BusyTime
+from node.worker.messages import FromFailed, FromReady, FromRunner, LostCode, RunnerSettings, StepError
+from node.worker.scheduling.dispatch import Dispatch
+from node.worker.settings import WorkerSettings, language_settings_to_plain
+from node.worker.shared_page import CPU_LAST_STARTED, CPU_TICKET, LOOP_TICKET
+from node.worker.supervision.child_process import exit_text
+from node.worker.supervision.runner_process import RunnerProcess
+
+log = logging.getLogger("thaiyyal.worker")
+
+
+class WorkerStartFailed(ThaiyyalError):
+    """The runners cannot start; the text says why."""
+
+    code = "worker_start_failed"
+    definite = True
+
+
+@dataclass(frozen=True, slots=True)
+class KillReason:
+    """Why a runner was killed. The guilty task, if there is one, gets `error` as its result."""
+
+    code: LostCode
+    reason: str
+    ticket: int = 0
+    error: StepError | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class LostRunner:
+    """What is known of a runner that is gone; `tasks` are those that were with it, by ticket."""
+
+    pid: int
+    status: int
+    kill_reason: KillReason | None
+    tasks: dict[int, Dispatch]
+    running: int  # ticket of the task that it ran at that moment, 0: none, or waiting for I/O
+    cpu_last_started: int
+
+
+@dataclass(slots=True, eq=False)
+class RunnerSlot:
+    """A slot: its present process, and what the pool has handed to it.
+
+    Process, readiness and sentence belong to the supervisor; the rest to the pool.
+    """
+
+    slot: int
+    is_sandboxed: bool = False  # then it is no slot: it has one process, and its owner is walls/walled.py
+    process: RunnerProcess | None = None
+    is_ready: bool = False
+    kill_reason: KillReason | None = None
+    restart_delay_s: float = 0.0
+    start_timer: asyncio.TimerHandle | None = None  # the limit of a start, or the delay before the next one
+    is_leaving: bool = False  # there are fewer slots now
+    is_retired: bool = False  # its process was ended for that
+
+    is_slow: bool = False  # its CPU task takes long: nothing is queued behind it
+    tasks: dict[int, Dispatch] = field(default_factory=dict)  # by ticket, ascending
+    cpu: int = 0  # of them
+    cpu_cost_us: float = 0.0  # what these are expected to take together
+    pending_plans: set[bytes] = field(default_factory=set)  # sent, not answered
+    busy: BusyTime = field(default_factory=lambda: BusyTime(clocks.awake()))
+
+    @property
+    def io(self) -> int:
+        return len(self.tasks) - self.cpu
+
+    @property
+    def can_be_used(self) -> bool:
+        return (
+            self.is_ready
+            and self.process is not None
+            and self.kill_reason is None
+            and not self.is_leaving
+            and not self.is_retired
+        )
+
+    def kill(self, kill_reason: KillReason) -> None:
+        """End the runner because of `sentence`; `on_lost` follows. Nothing if it is dying already."""
+        if self.process is None or self.kill_reason is not None:
+            return
+        self.kill_reason = kill_reason
+        self.process.kill()
+
+    def record_exit(self, status: int) -> LostRunner:
+        """Its process is gone: what is known of it. The slot is empty then."""
+        assert self.process is not None
+        words = self.process.page.words
+        running = words[CPU_TICKET] or words[LOOP_TICKET]
+        lost = LostRunner(
+            self.process.pid, status, self.kill_reason, self.tasks, running, words[CPU_LAST_STARTED]
+        )
+        self.process = self.kill_reason = None
+        self.is_ready = self.is_slow = self.is_retired = False
+        self.tasks, self.cpu, self.cpu_cost_us = {}, 0, 0.0
+        self.pending_plans.clear()
+        return lost
+
+
+class SupervisorEvents(Protocol):
+    """What the owner of a supervisor is told."""
+
+    def on_ready(self, runner: RunnerSlot) -> None: ...
+
+    def on_message(self, runner: RunnerSlot, message: FromRunner) -> None: ...
+
+    def on_garbage(self, runner: RunnerSlot, reason: str) -> None: ...
+
+    def on_output(self, runner: RunnerSlot, stream: str, text: str) -> None: ...
+
+    def on_lost(self, lost: LostRunner) -> None:
+        """A runner that was ready is gone; its slot is being filled again, unless the supervisor is closing."""
+
+
+class RunnerSupervisor:
+    """The slots of a pool. Everything runs on the event loop of `start`."""
+
+    def __init__(self, slots: int, settings: WorkerSettings, events: SupervisorEvents) -> None:
+        self.count = slots
+        self.runners = [RunnerSlot(slot) for slot in range(slots)]
+        self.start_error: str | None = None  # why the last runner could not start
+        self.runners_started = 0
+        self.runners_lost = 0
+        self.is_closing = False
+        self._settings = settings
+        self._events = events
+        self._by_process: dict[RunnerProcess, RunnerSlot] = {}
+        self._started: asyncio.Future[None] | None = None
+        self._all_dead = asyncio.Event()
+
+    async def start(self) -> None:
+        """Returns when all runners are ready. Raises WorkerStartFailed, with nothing left running."""
+        self._loop = asyncio.get_running_loop()
+        self._started = self._loop.create_future()
+        self._import_path = [path or os.getcwd() for path in sys.path]
+        self._environment = self._settings.scrubbed_environment(os.environ, self._import_path)
+        try:
+            for runner in self.runners:
+                self._spawn(runner)
+            await self._started
+        except OSError as error:
+            await self.close()
+            raise WorkerStartFailed(f"no runner process can be started: {error}") from error
+        except (WorkerStartFailed, asyncio.CancelledError):
+            await self.close()
+            raise
+
+    async def close(self) -> None:
+        """Kill all runners and wait until they are gone. Idempotent."""
+        self.is_closing = True
+        for runner in self.runners:
+            self._cancel_start(runner)
+            if runner.process is not None:
+                runner.process.kill()
+        while self._by_process:
+            self._all_dead.clear()
+            await self._all_dead.wait()
+
+    def resize(self, count: int) -> None:
+        """From now on there are so many slots. New runners are used when they are ready; who is too many ends when it
+        is `let_go`."""
+        self.count = count
+        self.runners += [RunnerSlot(slot) for slot in range(len(self.runners), count)]
+        for runner in self.runners:
+            runner.is_leaving = runner.slot >= count
+            if runner.process is None:
+                if runner.is_leaving:
+                    self._cancel_start(runner)
+                elif runner.start_timer is None:
+                    self._spawn_or_wait(runner)
+        self._drop_surplus_slots()
+
+    def retire(self, runner: RunnerSlot) -> None:
+        """A runner that is leaving has nothing any more: end it."""
+        assert runner.is_leaving, "there are slots enough for the others"
+        assert not runner.tasks, "nothing that runs is ended"
+        if runner.process is not None and not runner.is_retired:
+            runner.is_retired = True
+            runner.process.kill()
+
+    def _drop_surplus_slots(self) -> None:
+        while len(self.runners) > self.count and self.runners[-1].process is None:
+            self.runners.pop()
+
+    def _cancel_start(self, runner: RunnerSlot) -> None:
+        if runner.start_timer is not None:
+            runner.start_timer.cancel()
+            runner.start_timer = None
+
+    # ---- RunnerEvents
+
+    def on_message(self, process: RunnerProcess, message: FromRunner) -> None:
+        runner = self._by_process[process]
+        match message:
+            case FromReady():
+                self._on_ready(runner)
+            case FromFailed():
+                self.start_error = message.message
+            case _:
+                self._events.on_message(runner, message)
+
+    def on_garbage(self, process: RunnerProcess, reason: str) -> None:
+        self._events.on_garbage(self._by_process[process], reason)
+
+    def on_output(self, process: RunnerProcess, stream: str, text: str) -> None:
+        self._events.on_output(self._by_process[process], stream, text)
+
+    def on_death(self, process: RunnerProcess, status: int) -> None:
+        runner = self._by_process.pop(process)
+        was_ready, was_retired = runner.is_ready, runner.is_retired
+        lost = runner.record_exit(status)
+        self._cancel_start(runner)
+        if not self._by_process:
+            self._all_dead.set()
+        if self.is_closing:
+            self._events.on_lost(lost)
+        elif was_retired or runner.is_leaving:
+            if not was_retired and was_ready:
+                self._log_loss(lost)
+            self._refill_slot(runner)
+            self._events.on_lost(lost)
+        elif was_ready:
+            self._log_loss(lost)
+            self._spawn_or_wait(runner)
+            self._events.on_lost(lost)
+        else:
+            self._start_failed(runner, status)
+
+    def _refill_slot(self, runner: RunnerSlot) -> None:
+        """The process of a runner that was leaving is gone; there may be more slots again by now."""
+        if runner.is_leaving:
+            self._drop_surplus_slots()
+        else:
+            self._spawn_or_wait(runner)
+
+    # ---- starting
+
+    def _spawn(self, runner: RunnerSlot) -> None:
+        """Raises OSError when the system has no process for us."""
+        settings = self._settings
+        runner.start_timer = None
+        runner.process = RunnerProcess(runner_settings(settings, self._import_path), self._environment, self)
+        self._by_process[runner.process] = runner
+        self.runners_started += 1
+        runner.start_timer = self._loop.call_later(settings.start_timeout_s, self._on_start_timeout, runner)
+
+    def _spawn_or_wait(self, runner: RunnerSlot) -> None:
+        try:
+            self._spawn(runner)
+        except OSError as error:
+            self.start_error = f"no runner process can be started: {error}"
+            self._restart_later(runner)
+
+    def _on_ready(self, runner: RunnerSlot) -> None:
+        self._cancel_start(runner)
+        runner.is_ready = True
+        runner.restart_delay_s = 0.0
+        assert self._started is not None
+        if not self._started.done() and all(runner.is_ready for runner in self.runners):
+            self._started.set_result(None)
+        self._events.on_ready(runner)
+
+    def _on_start_timeout(self, runner: RunnerSlot) -> None:
+        if runner.process is not None:
+            self.start_error = f"the runner was not ready after {self._settings.start_timeout_s:g} s"
+            runner.process.kill()
+
+    def _start_failed(self, runner: RunnerSlot, status: int) -> None:
+        reason = self.start_error or f"the runner ended while it started: {exit_text(status)}"
+        self.start_error = reason
+        assert self._started is not None
+        if not self._started.done():
+            self._started.set_exception(WorkerStartFailed(reason))
+            return
+        log.error("runner does not start", extra={"event": "worker.runner_start_failed", "reason": reason})
+        self._restart_later(runner)
+
+    def _restart_later(self, runner: RunnerSlot) -> None:
+        settings = self._settings
+        delay = runner.restart_delay_s * 2 or settings.restart_delay_s
+        runner.restart_delay_s = min(delay, settings.restart_delay_s_max)
+        runner.start_timer = self._loop.call_later(runner.restart_delay_s, self._spawn_or_wait, runner)
+
+    def _log_loss(self, lost: LostRunner) -> None:
+        self.runners_lost += 1
+        log_loss(lost)
+
+
+def runner_settings(settings: WorkerSettings, import_path: Sequence[str]) -> RunnerSettings:
+    """What a runner is told first."""
+    return RunnerSettings(
+        parent_pid=os.getpid(),
+        load=settings.load,
+        import_path=tuple(import_path),
+        language=language_settings_to_plain(settings.language),
+        address_space_bytes_max=settings.address_space_bytes_max,
+        open_files_max=settings.open_files_max,
+        result_bytes_max=settings.result_bytes_max,
+        loop_bytes_max=settings.loop_bytes_max,
+        frame_bytes_max=settings.frame_bytes_max,
+        stop_grace_s=settings.stop_grace_s,
+        log_line_bytes_max=settings.log_line_bytes_max,
+        log_bytes_per_attempt_max=settings.log_bytes_per_attempt_max,
+        http_clients=dict(settings.http_clients),
+        proxies=settings.proxies,
+        payload_dir=settings.payload_dir,
+        user=settings.user,
+    )
+
+
+def log_loss(lost: LostRunner) -> None:
+    """Of a runner that was ready, and was not let go."""
+    log.warning(
+        "runner lost",
+        extra={
+            "event": "worker.runner_lost",
+            "runner_pid": lost.pid,
+            "how": exit_text(lost.status),
+            "reason": lost.kill_reason.reason if lost.kill_reason is not None else "",
+            "tasks": len(lost.tasks),
+        },
+    )

@@ -1,0 +1,51 @@
+"""What is asked about notes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from node.features.notes import state
+
+from node.cluster.rpc.queries import Mutation, Query
+from node.errors import NotFound
+from node.values.fields import Value
+
+if TYPE_CHECKING:
+    from node.coordinator.coordinator import Coordinator
+
+
+class NoteView(Struct, frozen=True, array_like=True):
+    """A note as it is read."""
+
+    text: Value
+    changed_at: float
+
+
+class GetNote(Query[NoteView], frozen=True):
+    """Raises NotFound."""
+
+    method = "engine.note"
+    asked_by = "any node"
+    tenant: str
+    name: str
+
+    async def execute(self, leader: Coordinator) -> NoteView:
+        await leader.read_barrier()
+        note = state.NOTES.of(leader.state).get((self.tenant, self.name))
+        if note is None:
+            raise NotFound(f"there is no note {self.name[:100]!r}")
+        return NoteView(note.text, note.changed_at)
+
+
+class PutNote(Mutation[NoteView], frozen=True, tag=1000):
+    """Leave a note."""
+
+    asked_by = "any node"
+    tenant: str
+    name: str
+    text: Value
+
+    async def execute(self, leader: Coordinator, in_doubt: bool) -> NoteView:
+        note = await leader.propose(state.PutNote(self.tenant, self.name, self.text), size=len(self.text))
+        return NoteView(note.text, note.changed_at)

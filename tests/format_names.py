@@ -1,0 +1,15 @@
+"""Maps classes to the names under which `tests/data/formats` records them.
+
+The recorded formats never change. If you rename a recorded class, add it to `tests/data/format_names.json`.
+"""
+
+import json
+from pathlib import Path
+from typing import Any, get_origin
+
+_RENAMED = json.loads((Path(__file__).parent / "data" / "format_names.json").read_text())
+
+
+def recorded_name(kind: Any) -> str:
+    cls = get_origin(kind) or kind
+    return _RENAMED.get(f"{cls.__module__}.{cls.__name__}", cls.__name__)

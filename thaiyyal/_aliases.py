@@ -1,0 +1,289 @@
+"""Keeps the import paths and names of earlier releases working.
+
+For example, `from thaiyyal.letters import LetterCalls` imports `DeadLetterCalls` from `thaiyyal.api.dead_letters`.
+"""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Final
+
+MOVED: Final = {
+    "access": "api.access.control",
+    "analytics": "api.analytics.queries",
+    "analytics_files": "api.analytics.files",
+    "answers": "models",
+    "audit": "api.audit.log",
+    "audit_streams": "api.audit.streams",
+    "backup_stream": "api.backup",
+    "breakpoints": "api.debugging.breakpoints",
+    "catalogues": "api.templates.catalogues",
+    "certificates": "contract.certificates",
+    "cluster": "api.cluster",
+    "compliance": "api.audit.compliance",
+    "connection": "_transport.connection",
+    "connections": "api.integrations.connections",
+    "contract.calling": "contract.invocation",
+    "contract.describing": "contract.introspection",
+    "contract.hints": "contract.type_hints",
+    "contract.plain": "contract.serialization",
+    "cost": "api.cost",
+    "credentials": "_transport.credentials",
+    "decisions": "api.approvals.decisions",
+    "drafts": "api.editor.drafts",
+    "elsewhere": "_transport.failover",
+    "erasure": "api.privacy.erasure",
+    "forks": "api.executions.forks",
+    "graphql": "api.graphql.calls",
+    "graphql_text": "api.graphql.documents",
+    "held": "api.approvals.change_requests",
+    "kept_logins": "_transport.login_store",
+    "letters": "api.dead_letters",
+    "logins": "api.access.sso",
+    "logs": "api.executions.step_logs",
+    "lookout": "_transport.liveness",
+    "marks": "api.privacy.classification",
+    "meters": "contract.meters",
+    "migrations": "api.workflows.migrations",
+    "moments": "api.debugging.time_travel",
+    "names": "api.workflows.names",
+    "optimizing": "api.optimizer",
+    "packages": "api.integrations.packages",
+    "people": "api.privacy.subject_requests",
+    "questions": "api.approvals.details",
+    "regions": "api.regions",
+    "releases": "api.workflows.releases",
+    "schedules": "api.triggers.schedules",
+    "signing": "api.access.signing",
+    "starts": "api.executions.starts",
+    "templates": "api.templates.calls",
+    "trials": "api.editor.test_runs",
+    "triggers": "api.triggers.message_triggers",
+    "uploads": "_transport.payloads",
+    "values": "api.kv",
+    "ways": "_transport.endpoints",
+}
+"""The current path of each released module that has moved. Both paths are relative to `thaiyyal`."""
+
+RENAMED: Final = {
+    "analytics": {"Answer": "JsonObject", "ask_tables": "query_tables"},
+    "analytics_files": {"Write": "ChunkWriter", "Exported": "ExportSummary"},
+    "answers": {
+        "known": "parse_dataclass",
+        "execution_of": "parse_execution",
+        "expected_time_of": "parse_expected_time",
+        "event_of": "parse_event",
+        "workflow_of": "parse_workflow",
+        "compatibility_of": "parse_compatibility",
+    },
+    "backup_stream": {"prefix": "key_file_prefix", "Splitter": "BackupSplitter"},
+    "breakpoints": {"HeldStep": "PausedStep"},
+    "client": {
+        "event_of": "parse_event",
+        "execution_of": "parse_execution",
+        "known": "parse_dataclass",
+        "workflow_of": "parse_workflow",
+        "Connection": "ClusterConnection",
+        "Losses": "StreamFailures",
+        "Forecast": "ForkPreview",
+        "HeldCalls": "ChangeRequestWaiter",
+        "line_of": "parse_step_line",
+        "Pin": "VersionPin",
+        "WITHOUT_WAITING": "WAITING_CLIENTS_LIMIT",
+        "Batch": "StartBatch",
+        "payload_of": "parse_payload",
+        "fetched": "fetch_references",
+        "fields_ahead": "upload_large_fields",
+        "sent_ahead": "upload_if_large",
+        "LetterCalls": "DeadLetterCalls",
+        "SyncLetters": "SyncDeadLetters",
+        "MarkCalls": "ClassificationCalls",
+        "SyncMarks": "SyncClassification",
+        "Moment": "ExecutionSnapshot",
+        "MomentCalls": "TimeTravelCalls",
+        "Origin": "ValueLineage",
+        "Where": "EvaluationScope",
+        "Optimizing": "OptimizerCalls",
+        "SyncOptimizing": "SyncOptimizer",
+        "PeopleCalls": "SubjectRequestCalls",
+        "SyncPeople": "SyncSubjectRequests",
+        "SyncTrials": "SyncTestRuns",
+        "TrialCalls": "TestRunCalls",
+    },
+    "cluster": {"Token": "JoinToken"},
+    "connection": {
+        "AfterHold": "ChangeRequestCallback",
+        "Passing": "TransientFailure",
+        "Connection": "ClusterConnection",
+        "Losses": "StreamFailures",
+        "Patience": "RetryBudget",
+        "Window": "ConcurrencyWindow",
+        "Addresses": "AddressSelector",
+        "normal_address": "normalize_address",
+        "DEFINITE": "NO_EFFECT_CODES",
+        "HEADER_KEY": "HEADER_SAFE_KEY",
+        "seconds_of": "parse_retry_after",
+    },
+    "connections": {"KeptConnection": "StoredConnection", "NodeTest": "NodeTestResult"},
+    "contract.calling": {
+        "Make": "Converter",
+        "partitions_of": "list_partitions",
+        "checked": "validate_yielded",
+    },
+    "contract.describing": {"members_of": "connection_fields", "names_of": "annotation_namespace"},
+    "contract.hints": {"Reader": "AnnotationReader", "default_of": "public_default"},
+    "cost": {"Scope": "CostScope"},
+    "credentials": {
+        "directories": "credential_directories",
+        "file_name": "credential_file_name",
+        "local_access": "find_local_access",
+        "is_here": "is_loopback_host",
+        "read_access": "read_local_access",
+    },
+    "decisions": {
+        "ENDS": "FINAL_STATUSES",
+        "Decision": "ChangeRequest",
+        "signal_of": "parse_approval_id",
+        "pauses_s": "poll_delays_s",
+        "with_answer": "wait_for_stored_response",
+    },
+    "elsewhere": {
+        "followed_max": "failover_addresses_max",
+        "named_in": "parse_failover_hint",
+        "may_follow": "is_safe_failover",
+        "Detour": "FailoverCandidates",
+        "Away": "RegionFailover",
+    },
+    "erasure": {
+        "Hold": "LegalHold",
+        "Counts": "ErasureCounts",
+        "Preview": "ErasurePreview",
+        "Wait": "ErasureBlocker",
+    },
+    "forks": {"ForecastStep": "ForkPreviewStep", "Forecast": "ForkPreview"},
+    "graphql": {"KEYED": "IDEMPOTENT_MUTATIONS"},
+    "graphql_text": {"operation_of": "find_operation", "waited_s": "clamp_wait_s"},
+    "held": {"HeldCalls": "ChangeRequestWaiter"},
+    "kept_logins": {
+        "FILE": "LOGINS_FILE",
+        "Login": "StoredLogin",
+        "login_of": "parse_login",
+        "login_for": "find_login",
+        "keep_login": "save_login",
+        "forget_login": "delete_login",
+        "changing_logins": "lock_login_store",
+    },
+    "letters": {
+        "LetterGroup": "DeadLetterGroup",
+        "LetterChanges": "DeadLetterBulkResult",
+        "LetterCalls": "DeadLetterCalls",
+        "SyncLetters": "SyncDeadLetters",
+    },
+    "logs": {"line_of": "parse_step_line"},
+    "lookout": {"Lookout": "HostLivenessMonitor"},
+    "marks": {
+        "ByName": "DataClassesByName",
+        "Marks": "Classification",
+        "WayStep": "DataFlowStep",
+        "WayExit": "DataFlowExit",
+        "Way": "DataFlow",
+        "Resealed": "ReencryptionResult",
+        "MarkCalls": "ClassificationCalls",
+        "SyncMarks": "SyncClassification",
+    },
+    "moments": {
+        "Where": "EvaluationScope",
+        "Round": "LoopIteration",
+        "Change": "ValueChange",
+        "Moment": "ExecutionSnapshot",
+        "Origin": "ValueLineage",
+        "MomentCalls": "TimeTravelCalls",
+        "moment_of": "parse_snapshot",
+        "evaluation_of": "parse_evaluation",
+        "origin_of": "parse_lineage",
+    },
+    "names": {"Pin": "VersionPin", "pin_of": "parse_pin", "name_with": "format_pinned_name"},
+    "optimizing": {
+        "Terms": "ExperimentOptions",
+        "Optimizing": "OptimizerCalls",
+        "SyncOptimizing": "SyncOptimizer",
+    },
+    "people": {
+        "Answer": "JsonObject",
+        "Progress": "ProgressCallback",
+        "STOPPED": "EXPORT_STOPPED_MARKER",
+        "PeopleCalls": "SubjectRequestCalls",
+        "SyncPeople": "SyncSubjectRequests",
+    },
+    "questions": {
+        "YES_OR_NO": "DEFAULT_CHOICES",
+        "Question": "ApprovalDetails",
+        "question_id": "format_approval_step_id",
+        "place_of": "parse_approval_step_id",
+        "question_of": "parse_approval_details",
+    },
+    "regions": {"Drain": "RegionDrain", "Regions": "RegionsOverview"},
+    "releases": {"Move": "LabelMove", "Side": "CanaryStatistics", "Use": "VersionUsage"},
+    "schedules": {"Moment": "TimeInput", "DueTime": "ScheduledTime", "Decision": "ScheduleLogEntry"},
+    "signing": {"key_text": "public_key_text", "check_no_key": "reject_private_key"},
+    "starts": {
+        "WITHOUT_WAITING": "WAITING_CLIENTS_LIMIT",
+        "payload_of": "parse_payload",
+        "Batch": "StartBatch",
+    },
+    "templates": {
+        "Answer": "JsonObject",
+        "Filters": "TemplateFilters",
+        "Making": "TemplateUseOptions",
+        "Updating": "TemplateUpdateOptions",
+    },
+    "trials": {
+        "Source": "SampleDataSource",
+        "Sight": "StepScope",
+        "Evaluation": "ExpressionResult",
+        "Trial": "TestRun",
+        "Verdict": "SampleVerdict",
+        "verdict_of": "parse_verdict",
+        "TrialCalls": "TestRunCalls",
+        "SyncTrials": "SyncTestRuns",
+    },
+    "triggers": {
+        "Trigger": "MessageTriggerStatus",
+        "WouldStart": "DryRunStart",
+        "trigger_of": "parse_trigger_status",
+    },
+    "uploads": {
+        "BESIDE_NAMES_MAX": "INLINE_WITH_REFERENCES_MAX",
+        "sent_ahead": "upload_if_large",
+        "fields_ahead": "upload_large_fields",
+        "fetched": "fetch_references",
+    },
+    "ways": {"Way": "Endpoint", "Ways": "EndpointResolver"},
+}
+"""The current name of each released name that has changed, by released module."""
+
+
+class AliasImporter:
+    """An import hook that resolves a released module path to the current module."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        package, _, released = name.partition(".")
+        if package != "thaiyyal" or released not in MOVED:
+            return None
+        return ModuleSpec(name, self)  # type: ignore[arg-type]  # The base class is slow to import.
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Let Python create a placeholder module, which `exec_module` replaces."""
+
+    def exec_module(self, placeholder: ModuleType) -> None:
+        """Register the current module under the released path, and add the released names to it."""
+        released = placeholder.__name__.removeprefix("thaiyyal.")
+        module = import_module(f"thaiyyal.{MOVED[released]}")
+        for old, new in RENAMED.get(released, {}).items():
+            setattr(module, old, getattr(module, new))
+        # Another thread that imports the same path may already hold the placeholder.
+        vars(placeholder).update({k: v for k, v in vars(module).items() if not k.startswith("__")})
+        sys.modules[placeholder.__name__] = module

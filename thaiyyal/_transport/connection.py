@@ -1,0 +1,963 @@
+"""The way to a cluster: which node is asked, and when a call is repeated, as the docstring of `client.py` promises."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import json
+import logging
+import os
+import random
+import re
+import secrets
+import time
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from types import TracebackType
+from typing import Any, Final, NamedTuple
+
+import aiohttp
+
+from thaiyyal._transport.aborted_uploads import UploadAbortingResponse
+from thaiyyal._transport.credentials import is_loopback_host
+from thaiyyal._transport.endpoints import Endpoint, EndpointResolver
+from thaiyyal._transport.failover import FailoverCandidates, RegionFailover
+from thaiyyal._transport.liveness import HostLivenessMonitor
+from thaiyyal._transport.login_store import StoredLogin, lock_login_store, parse_login, save_login
+from thaiyyal._transport.pending import PendingRequest, PendingRequests
+from thaiyyal.errors import ApiError, ClientError, NotRecorded, Unreachable, Untrusted, WaitsForAgreement
+from thaiyyal.files import File, from_json, to_json
+
+log = logging.getLogger("thaiyyal.connection")
+
+DEFAULT_ADDRESS: Final = "http://127.0.0.1:7410"
+# Answers beyond this are not read: a result of the engine has at most 64 MiB.
+_response_bytes_max: Final = 256 * 1024 * 1024
+# A line of an event stream; a message of a subscription has up to 32 MiB.
+_event_bytes_max: Final = 33 * 1024 * 1024
+_REASON_NEEDED: Final = b", reason needed]"  # the end of such a mask
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetrySettings:
+    """When the client repeats a call. Repeats end at whichever bound comes first."""
+
+    attempts_max: int = 8
+    """Maximum attempts per call; 1 disables retries. With the default delays, retries last about 6 s, which outlasts an
+    election."""
+    delay_first_s: float = 0.1
+    """Upper bound of the random delay before the first retry (full jitter). Doubles up to `delay_max_s`."""
+    delay_max_s: float = 5.0
+    """Maximum backoff delay between retries, for example while the cluster is overloaded."""
+    total_max_s: float = 60.0
+    """Time after the first attempt, beyond the call's own wait, at which the client stops retrying."""
+    connect_timeout_s: float = 3.0
+    """Time limit for connecting to a node. It is short because a running node accepts connections immediately."""
+    answer_timeout_s: float = 30.0
+    """Time limit for a response, in addition to the time that the call asks to wait."""
+    rest_s: float = 5.0
+    """Time for which a failed address is skipped while another address may respond."""
+    at_once_max: int = 256
+    """Maximum concurrent starts and signals; further ones wait. The client lowers the limit after an HTTP 429."""
+    elsewhere: bool = True
+    """Fails over to the region that a cut-off node suggests. `THAIYYAL_ELSEWHERE=0` also disables this."""
+    home_s: float = 5.0
+    """Interval at which a client that has failed over checks whether its own nodes accept writes again."""
+    late_s: float = 1.5
+    """Response delay after which the client checks whether the host is still reachable. Applies only to multi-region
+    clusters."""
+
+
+ChangeRequestCallback = Callable[[WaitsForAgreement, str, str, Callable[[], Awaitable[Any]]], Awaitable[Any]]
+"""Gives the answer of a call that waits for others, from its method, its path, and what sends it again (held.py)."""
+
+
+class TransientFailure(NamedTuple):
+    """An error inside of an answer that may be better soon. `definite`: the call has certainly changed nothing."""
+
+    error: ApiError
+    definite: bool
+
+
+class ClusterConnection:
+    """Owns a pool of connections, and knows which address to ask."""
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str],
+        *,
+        token: str | None,
+        tenant: str | None,
+        ca: str | os.PathLike[str] | None,
+        retry: RetrySettings | None,
+        why: str | None = None,
+        consistency: str | None = None,
+        masked: bool = False,
+    ) -> None:
+        """See Client."""
+        given = [addresses] if isinstance(addresses, str) else list(addresses)
+        if not given:
+            raise ValueError("give at least one address")
+        self._retry = retry or RetrySettings()
+        self._addresses = AddressSelector(
+            [normalize_address(address) for address in given], self._retry.rest_s
+        )
+        self._ca = ca
+        self._endpoints = EndpointResolver(token, tenant, ca, why, consistency, masked=masked)
+        self._is_failover_enabled = self._retry.elsewhere and os.environ.get(
+            "THAIYYAL_ELSEWHERE", ""
+        ) not in (
+            "0",
+            "false",
+            "no",
+        )
+        self._failover = RegionFailover(rest_s=self._retry.rest_s, look_s=self._retry.home_s)
+        self._home_probe: asyncio.Task[None] | None = None
+        self._is_multi_region: bool | None = (
+            None  # does the cluster have several regions? None: no node has said
+        )
+        self._liveness = HostLivenessMonitor(
+            self._addresses.all,
+            late_s=self._retry.late_s,
+            connect_s=self._retry.connect_timeout_s,
+            rest=lambda address: self._addresses.failed(address, time.monotonic()),
+            wake=self._addresses.answered,
+        )
+        self.owes_reason = False
+        self.pending = PendingRequests()
+        self._session: aiohttp.ClientSession | None = None
+        self._window = ConcurrencyWindow(self._retry.at_once_max)
+        self._renewal_lock = asyncio.Lock()
+        self.after_hold: ChangeRequestCallback | None = None
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """All of them, as `normal_address` writes them."""
+        return self._addresses.all
+
+    async def call_with_token(self, token: str, method: str, path: str) -> None:
+        """Send a request with another token than this connection's, and try each address at most once."""
+        once = RetrySettings(attempts_max=len(self.addresses), answer_timeout_s=5.0)
+        other = ClusterConnection(self.addresses, token=token, tenant=None, ca=self._ca, retry=once)
+        try:
+            await other.call(method, path)
+        finally:
+            await other.close()
+
+    async def close(self) -> None:
+        """Close all connections."""
+        if self._home_probe is not None and self._home_probe.cancel():
+            await asyncio.wait({self._home_probe})
+        if self._session is not None:
+            await self._session.close()
+            self._session = None
+        await self._liveness.close()
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        *,
+        query: Mapping[str, str] | None = None,
+        body: Any = None,
+        answer_s: float = 0.0,
+        repeatable: bool | Callable[[], Awaitable[bool]] = True,
+        fail_over: bool = True,
+        key: str | None = None,
+        not_repeated: str | None = None,
+        passing: Callable[[Any], TransientFailure | None] | None = None,
+    ) -> Any:
+        """One call, repeated as the module's docstring says. Most are safe to repeat: reads are, starts carry
+        a key, and registering, cancelling and validating the same thing twice changes nothing more. Of the others
+        (`repeatable` false) only errors are repeated that say that nothing happened. A refusal for the limit
+        `not_repeated` is raised at once. A File is sent as it is, anything else as JSON.
+
+        `repeatable` may be a function, which is asked when it matters. `passing` looks into an answer that is a success
+        to HTTP: what it finds there is treated as a refusal.
+
+        Every change goes under a key, so that its repeats are one request where it has to wait for others. A key that
+        the body has must be given as `key`, too: a node refuses two that differ.
+        """
+        if key is None and method != "GET":
+            key = secrets.token_hex(12)
+        elif key is not None and not HEADER_SAFE_KEY.fullmatch(key):
+            key = None
+
+        async def send() -> Any:
+            with self.pending.track(method, path, is_long_poll="wait_s" in (query or ())) as request:
+                return await self._send_with_retries(
+                    request, query, body, answer_s, repeatable, fail_over, key, not_repeated, passing
+                )
+
+        try:
+            return await send()
+        except WaitsForAgreement as error:
+            if self.after_hold is None:
+                raise
+            pending_approval = error
+        return await self.after_hold(pending_approval, method, path, send)
+
+    async def _send_with_retries(
+        self,
+        request: PendingRequest,
+        query: Mapping[str, str] | None,
+        body: Any,
+        answer_s: float,
+        repeatable: bool | Callable[[], Awaitable[bool]],
+        fail_over: bool,
+        key: str | None,
+        not_repeated: str | None,
+        passing: Callable[[Any], TransientFailure | None] | None,
+    ) -> Any:
+        method, path, kind = request.method, request.path, "application/json"
+        if isinstance(body, File):
+            data: bytes | None = body
+            kind = body.type or "application/octet-stream"
+        else:
+            data = None if body is None else _encode_json(body)
+        deadline = time.monotonic() + self._retry.total_max_s + answer_s
+        failures = wave = 0
+        window = self._window if method == "POST" and _needs_admission(path) else None
+        candidates = FailoverCandidates()
+        cut_off: ClientError | None = None  # its own region's word, or that the outcome is unknown
+        is_in_doubt = False
+        while True:
+            address = self._choose(candidates) if fail_over else self._addresses.first
+            is_watched = (
+                fail_over and repeatable is True and self._needs_liveness_check(address, waits=answer_s > 0)
+            )
+            try:
+                if window is None:
+                    result = await self._attempt(
+                        address, method, path, query or {}, data, kind, answer_s, key, is_watched
+                    )
+                else:
+                    async with window:
+                        wave = window.wave
+                        result = await self._attempt(
+                            address, method, path, query or {}, data, kind, answer_s, key, is_watched
+                        )
+                        window.widen()
+                if passing is not None and (found := passing(result)) is not None:
+                    raise _Repeatable(
+                        found.error,
+                        found.error.retry_after_s or 0.0,
+                        change_address=found.error.code != "overloaded",
+                        definite=found.definite,
+                    )
+            except _Repeatable as repeat:
+                request.error = repeat.error
+                if not_repeated is not None and getattr(repeat.error, "limit", None) == not_repeated:
+                    raise repeat.error from None
+                if window is not None and repeat.is_overload:
+                    window.narrow(wave)
+                if callable(repeatable) and not repeat.definite:
+                    repeatable = await repeatable()
+                if not repeatable and not repeat.definite:
+                    raise repeat.error from repeat.__cause__
+                is_own = address in self._addresses.all
+                if not is_in_doubt and (not is_own or _suggested_addresses(repeat.error)):
+                    is_in_doubt = not repeat.definite and method != "GET"
+                    cut_off = repeat.error if is_own or is_in_doubt else cut_off
+                is_reachable = not repeat.change_address  # a 429, of a node that takes changes
+                failures += (
+                    is_own or is_reachable
+                )  # the others are asked once for each time that they are named
+                delay = self._delay_s(failures, repeat.retry_after_s)
+                if failures >= self._retry.attempts_max or time.monotonic() + delay > deadline:
+                    preferred_error = cut_off if is_in_doubt or not (is_own or is_reachable) else None
+                    raise (preferred_error or repeat.error) from repeat.__cause__
+                if is_reachable and not is_own:
+                    self._record_response(address, candidates)
+                if repeat.change_address and fail_over:
+                    self._record_failure(address, candidates, repeat.error)
+                    if candidates.left or failures < len(self._addresses):
+                        continue  # the others have not been asked yet
+            except (ApiError, WaitsForAgreement):
+                if address not in self._addresses.all:
+                    self._record_response(address, candidates)
+                raise
+            else:
+                self._record_response(address, candidates)
+                return result
+            await asyncio.sleep(delay)
+
+    def _choose(self, candidates: FailoverCandidates) -> str:
+        """Where the next attempt goes."""
+        now = time.monotonic()
+        if self._failover.is_time_to_look(now) and (self._home_probe is None or self._home_probe.done()):
+            self._home_probe = asyncio.create_task(self._probe_home(), name="thaiyyal.home")
+        if self._failover.address is not None:
+            return self._failover.address
+        return candidates.left.pop(0) if candidates.left else self._addresses.choose(now)
+
+    def _needs_liveness_check(self, address: str, *, waits: bool) -> bool:
+        """With its region, while there is another address to ask."""
+        is_multi_region = self._is_multi_region if self._is_multi_region is not None else not waits
+        return is_multi_region and self._addresses.all != (address,)
+
+    def _record_response(self, address: str, candidates: FailoverCandidates) -> None:
+        if address in self._addresses.all:
+            self._addresses.answered(address)
+        elif candidates.region is not None and self._failover.answered(address, time.monotonic()):
+            where = f"region {candidates.region}" if candidates.region else "another node"
+            log.warning(
+                "the region of %s is cut off; %s answers at %s",
+                self._endpoints.own_of(address),
+                where,
+                address,
+            )
+
+    def _record_failure(self, address: str, candidates: FailoverCandidates, error: BaseException) -> None:
+        """Let it rest; where it is one of the client's own and names others, these are next."""
+        now = time.monotonic()
+        if address not in self._addresses.all:
+            self._failover.failed(address, now, has_answered=isinstance(error, ApiError))
+            return
+        self._addresses.failed(address, now)
+        if self._is_failover_enabled and isinstance(error, ApiError) and error.elsewhere:
+            suggested = [each for each in error.elsewhere if each not in self._addresses.all]
+            candidates.region = error.region
+            candidates.left = self._failover.awake(self._endpoints.follow(address, suggested), now)
+
+    async def _probe_home(self) -> None:
+        """Calls go on elsewhere meanwhile."""
+        for address in self._addresses.all:
+            with suppress(_Repeatable, ClientError):
+                await self._attempt(address, "GET", "/readyz", {}, None, "", 0.0, None)
+                self._addresses.answered(address)
+                self._failover.address = None
+                return
+
+    def _delay_s(self, failures: int, retry_after_s: float) -> float:
+        """Not all clients at the same moment, also when all were told the same Retry-After."""
+        return retry_after_s + retry_delay_s(failures, self._retry, random.random())  # noqa: S311 - of delays
+
+    async def _attempt(
+        self,
+        address: str,
+        method: str,
+        path: str,
+        query: Mapping[str, str],
+        data: bytes | None,
+        kind: str,
+        answer_s: float,
+        key: str | None,
+        is_watched: bool = False,
+    ) -> Any:
+        timeout = aiohttp.ClientTimeout(
+            total=self._retry.answer_timeout_s + answer_s, sock_connect=self._retry.connect_timeout_s
+        )
+        headers = {"Content-Type": kind} if data is not None else {}
+        if key is not None:
+            headers["Idempotency-Key"] = key
+        try:
+            endpoint: Endpoint | None = await self._endpoint(address, path)
+            while endpoint is not None:
+                stream = None if data is None else io.BytesIO(data)  # a big body goes out in pieces
+                async with (
+                    self._liveness.over(address) if is_watched else nullcontext(),
+                    self._get_session().request(
+                        method,
+                        endpoint.url + path,
+                        params=query,
+                        data=stream,
+                        headers=endpoint.headers | headers,
+                        timeout=timeout,
+                        ssl=endpoint.ssl,
+                        allow_redirects=False,  # they take the token along to nobody, and make a GET of a POST
+                    ) as response,
+                ):
+                    content = await _read_body(response)
+                    if response.status < 300:
+                        self._is_multi_region = "X-Thaiyyal-Region" in response.headers
+                        self.owes_reason |= _REASON_NEEDED in content
+                        result = from_json(content) if content else None
+                        if response.status == 202 and _CHANGE_REQUEST_LOCATION.search(
+                            response.headers.get("Location", "")
+                        ):
+                            raise WaitsForAgreement(result or {})
+                        return result
+                    refusal = _error_for_response(response, content)
+                endpoint = self._endpoints.newer(address, endpoint) if response.status == 401 else None
+            if (
+                response.status == 401
+                and address not in self._addresses.all
+                and isinstance(refusal, ApiError)
+            ):
+                raise _Repeatable(
+                    refusal, 0.0, change_address=True, definite=True
+                )  # it lets in by other means
+            raise refusal
+        except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as cause:
+            self._endpoints.forget(address)
+            never_sent = isinstance(cause, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError)
+            raise _Repeatable(
+                self._unreachable_error(cause), 0.0, change_address=True, definite=never_sent
+            ) from cause
+
+    async def _endpoint(self, address: str, path: str) -> Endpoint:
+        """The way to a node; a login whose token ends soon gets another one before. Raises ApiError and _Repeatable."""
+        endpoint = self._endpoints.to(address)
+        if endpoint.login is None or not endpoint.login.is_ending or path.startswith("/v1/login"):
+            return endpoint
+        async with self._renewal_lock:
+            try:
+                async with lock_login_store():
+                    endpoint = self._endpoints.again(address)  # another program may have renewed it meanwhile
+                    if (
+                        endpoint.login is not None
+                        and endpoint.login.is_ending
+                        and endpoint.login.refresh_token
+                    ):
+                        await self._renew(address, endpoint.login)
+                        endpoint = self._endpoints.again(address)
+            except (_Repeatable, OSError) as error:
+                if endpoint.login is not None and endpoint.login.expires_at <= time.time():
+                    raise (
+                        error
+                        if isinstance(error, _Repeatable)
+                        else _login_expired_error(endpoint.login, f": {error}")
+                    ) from None
+        if endpoint.login is not None and endpoint.login.is_over:
+            raise _login_expired_error(endpoint.login)
+        return endpoint
+
+    async def _renew(self, address: str, login: StoredLogin) -> None:
+        body = _encode_json({"refresh_token": login.refresh_token})
+        try:
+            result = await self._attempt(
+                address, "POST", "/v1/login:renew", {}, body, "application/json", 0.0, None
+            )
+        except ApiError as error:
+            if error.code != "login_expired":
+                raise
+            save_login(login._replace(refresh_token=""))
+        else:
+            save_login(parse_login(result, login.addresses))
+
+    async def parts(
+        self,
+        path: str,
+        *,
+        query: Mapping[str, str] | None = None,
+        on_headers: Callable[[Mapping[str, str]], None] | None = None,
+        body: Any = None,
+        key: str = "",
+    ) -> AsyncIterator[bytes]:
+        """The body of an answer, part by part. Only its beginning is repeated: a part is never given twice.
+
+        With `body` it is a POST, under `key`; that may raise WaitsForAgreement."""
+        with self.pending.track("GET" if body is None else "POST", path) as request:
+            async with aclosing(self._parts(request, query, on_headers, body, key)) as parts:
+                async for part in parts:
+                    yield part
+                    request.since, request.error = time.monotonic(), None
+
+    async def _parts(
+        self,
+        request: PendingRequest,
+        query: Mapping[str, str] | None,
+        on_headers: Callable[[Mapping[str, str]], None] | None,
+        body: Any,
+        key: str,
+    ) -> AsyncGenerator[bytes]:
+        path = request.path
+        headers = {} if body is None else {"Content-Type": "application/json", "Idempotency-Key": key}
+        failures, candidates = 0, FailoverCandidates()
+        timeout = aiohttp.ClientTimeout(
+            total=None, sock_connect=self._retry.connect_timeout_s, sock_read=self._retry.answer_timeout_s * 2
+        )
+        while True:
+            address = self._choose(candidates)
+            has_started = False
+            try:
+                endpoint = await self._endpoint(address, path)
+                async with self._get_session().request(
+                    request.method,
+                    endpoint.url + path,
+                    params=query,
+                    data=None if body is None else _encode_json(body),
+                    headers=endpoint.headers | headers,
+                    timeout=timeout,
+                    ssl=endpoint.ssl,
+                    allow_redirects=False,
+                ) as response:
+                    if response.status == 401 and self._endpoints.newer(address, endpoint):
+                        continue
+                    if response.status >= 300:
+                        raise _error_for_response(response, await _read_body(response))
+                    if response.status == 202:
+                        raise WaitsForAgreement(from_json(await _read_body(response)))
+                    has_started = True
+                    if address not in self._addresses.all:
+                        self._record_response(address, candidates)
+                    if on_headers is not None:
+                        on_headers(response.headers)
+                    async for part in response.content.iter_any():
+                        yield part
+                    return
+            except (aiohttp.ClientError, TimeoutError, OSError) as cause:
+                if has_started:
+                    raise Unreachable(
+                        f"{address} broke off its answer: {_describe_failure(cause)}"
+                    ) from cause
+                self._endpoints.forget(address)
+                error: ClientError = self._unreachable_error(cause)
+                retry_after_s = 0.0
+            except _Repeatable as repeat:
+                error, retry_after_s = repeat.error, repeat.retry_after_s
+            failures, request.error = failures + 1, error
+            if failures >= self._retry.attempts_max:
+                raise error
+            self._record_failure(address, candidates, error)
+            if failures >= len(self._addresses) and not candidates.left:
+                await asyncio.sleep(self._delay_s(failures, retry_after_s))
+
+    async def events(
+        self,
+        address: str,
+        path: str,
+        query: Mapping[str, str],
+        *,
+        body: Any = None,
+        last_id: str | None = None,
+    ) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
+        """(kind, data) of server-sent events, ("", {}) when the node says that it is still there, ("end", {}) when
+        nothing will come any more. Raises ApiError; aiohttp's errors when the node is to be left.
+
+        With `body` it is a POST. `last_id`: of the event behind which the stream goes on."""
+        with self.pending.track("GET" if body is None else "POST", path, is_long_poll=True):
+            async with aclosing(self._events(address, path, query, body, last_id)) as events:
+                async for event in events:
+                    yield event
+
+    async def _events(
+        self, address: str, path: str, query: Mapping[str, str], body: Any, last_id: str | None
+    ) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
+        headers = {"Accept": "text/event-stream"}
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        if last_id is not None:
+            headers["Last-Event-ID"] = last_id
+        timeout = aiohttp.ClientTimeout(
+            total=None, sock_connect=self._retry.connect_timeout_s, sock_read=60.0
+        )
+        try:
+            endpoint = await self._endpoint(address, path)
+        except _Repeatable as repeat:
+            raise aiohttp.ClientConnectionError(str(repeat.error)) from None
+        async with self._monitor_stream(address):
+            response = await self._get_session().request(
+                "GET" if body is None else "POST",
+                endpoint.url + path,
+                params=query,
+                data=None if body is None else io.BytesIO(_encode_json(body)),
+                headers=headers | endpoint.headers,
+                timeout=timeout,
+                ssl=endpoint.ssl,
+                allow_redirects=False,
+            )
+        async with response, aclosing(_read_events(response)) as incoming:
+            if response.status < 300:
+                self._is_multi_region = "X-Thaiyyal-Region" in response.headers
+            is_renewed = response.status == 401 and self._endpoints.newer(address, endpoint) is not None
+            if response.status < 300 and address not in self._addresses.all:
+                self._record_response(
+                    address, FailoverCandidates("")
+                )  # what it shows is not to be unseen at home
+            while not is_renewed:
+                async with self._monitor_stream(address):  # not over the yield: there the reader's code runs
+                    event = await anext(incoming, None)
+                if event is None:
+                    break
+                self.owes_reason |= _REASON_NEEDED.decode() in repr(event)
+                yield event
+        if is_renewed:  # the node was started anew
+            async with aclosing(self._events(address, path, query, body, last_id)) as events:
+                async for event in events:
+                    yield event
+
+    def _monitor_stream(self, address: str) -> AbstractAsyncContextManager[None]:
+        return (
+            self._liveness.over(address) if self._needs_liveness_check(address, waits=True) else nullcontext()
+        )
+
+    def patience(self) -> RetryBudget:
+        """For what is sent again although the call itself was answered."""
+        return RetryBudget(self._retry)
+
+    def choose(self, failures: StreamFailures) -> str:
+        """The address for the next stream."""
+        return self._choose(failures.detour)
+
+    async def pause(self, failures: int) -> None:
+        """Before a stream is asked for again that was lost so many times in a row."""
+        await asyncio.sleep(retry_delay_s(failures, self._retry, random.random()))  # noqa: S311 - of delays
+
+    def lost(self, address: str, failures: StreamFailures, error: BaseException) -> None:
+        """A stream broke: the next one goes elsewhere. What it follows goes on without us, so a node has `total_max_s`
+        to come back; then it raises Unreachable."""
+        now = time.monotonic()
+        failures.add(now)
+        unreachable = self._unreachable_error(error)
+        is_untrusted = isinstance(unreachable, Untrusted) and address in self._addresses.all
+        retries_until_deadline = self._retry.attempts_max > 1 and not is_untrusted
+        if (
+            now - failures.since > self._retry.total_max_s
+            if retries_until_deadline
+            else failures.in_a_row >= self._retry.attempts_max
+        ):
+            raise unreachable from error
+        if failures.in_a_row == len(self._addresses) + 1:  # each was asked since it broke
+            log.warning("%s; trying again for up to %.0f s", unreachable, self._retry.total_max_s)
+        self._endpoints.forget(address)
+        self._record_failure(
+            address, failures.detour, error.problem if isinstance(error, _StreamRefused) else error
+        )
+
+    def _get_session(self) -> aiohttp.ClientSession:
+        if self._session is None:
+            self._session = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(limit=256), response_class=UploadAbortingResponse
+            )
+        return self._session
+
+    def _unreachable_error(self, cause: BaseException) -> Unreachable:
+        where = " and ".join(self._addresses.all)
+        if isinstance(cause, aiohttp.ClientConnectorCertificateError):
+            return Untrusted(f"the certificate of {where} is not trusted here: {cause.certificate_error}")
+        proxied = any(address.endswith(":443") for address in self._addresses.all)
+        hint = "; https:// without a port is a proxy's address, nodes listen on 7410" if proxied else ""
+        return Unreachable(f"no node answers at {where}: {_describe_failure(cause)}{hint}")
+
+
+@dataclass(slots=True)
+class StreamFailures:
+    """Of one stream, since it last brought something. `since`: when the first of them was."""
+
+    in_a_row: int = 0
+    since: float = 0.0
+    detour: FailoverCandidates = field(default_factory=FailoverCandidates)
+
+    def add(self, now: float) -> None:
+        """It broke, or could not be had."""
+        if not self.in_a_row:
+            self.since = now
+        self.in_a_row += 1
+
+
+class RetryBudget:
+    """Rests between repeats, each longer, until one of the bounds of the settings is reached."""
+
+    def __init__(self, settings: RetrySettings) -> None:
+        self._settings = settings
+        self._failures = 0
+        self._deadline = time.monotonic() + settings.total_max_s
+
+    async def rest(self, retry_after_s: float) -> bool:
+        """Not before `retry_after_s`. False, and at once, when it is to be given up."""
+        self._failures += 1
+        delay = retry_after_s + retry_delay_s(self._failures, self._settings, random.random())  # noqa: S311 - of delays
+        if self._failures >= self._settings.attempts_max or time.monotonic() + delay > self._deadline:
+            return False
+        await asyncio.sleep(delay)
+        return True
+
+
+class ConcurrencyWindow:
+    """How many calls may be under way at once: additive increase, multiplicative decrease.
+
+    `async with window:` waits for room, first come, first served. A wave of refusals halves it once: calls that had
+    begun before it was narrowed do not narrow it again. Of one event loop.
+    """
+
+    def __init__(self, most: int) -> None:
+        self.size = float(max(most, 1))
+        self.under_way = 0
+        self._size_max = self.size
+        self.wave = 0  # how often it was narrowed
+        self._waiting: deque[asyncio.Future[None]] = deque()
+
+    async def __aenter__(self) -> ConcurrencyWindow:
+        if self._waiting or self.under_way + 1 > self.size:
+            turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+            self._waiting.append(turn)
+            try:
+                await turn
+            except asyncio.CancelledError:
+                if turn.done() and not turn.cancelled():
+                    self._release()
+                raise
+        else:
+            self.under_way += 1
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._release()
+
+    def _release(self) -> None:
+        self.under_way -= 1
+        self._wake()
+
+    def _wake(self) -> None:
+        while self._waiting and self.under_way + 1 <= self.size:
+            turn = self._waiting.popleft()
+            if not turn.done():
+                self.under_way += 1
+                turn.set_result(None)
+
+    def widen(self) -> None:
+        """A call was taken: one more at once after as many as fit now."""
+        if self.size < self._size_max:
+            self.size = min(self._size_max, self.size + 1.0 / self.size)
+            self._wake()
+
+    def narrow(self, wave: int) -> None:
+        """A call that began in this wave was refused for overload."""
+        if wave == self.wave:
+            self.wave += 1
+            self.size = max(1.0, min(self.size, self.under_way + 1.0) / 2.0)
+
+
+class AddressSelector:
+    """Which address to ask: the one that answered last; while it rests, the next in order that does not.
+
+    When all rest, the one whose rest ends first. Calls under way that fail together move the choice once, not each.
+    """
+
+    def __init__(self, addresses: Sequence[str], rest_s: float) -> None:
+        self.all = tuple(dict.fromkeys(addresses))
+        self._cooldown_s = rest_s
+        self._current = 0
+        self._cooldown_until = dict.fromkeys(self.all, 0.0)
+
+    def __len__(self) -> int:
+        return len(self.all)
+
+    @property
+    def first(self) -> str:
+        return self.all[0]
+
+    def choose(self, now: float) -> str:
+        """Where the next call goes."""
+        in_order = self.all[self._current :] + self.all[: self._current]
+        available = [address for address in in_order if self._cooldown_until[address] <= now]
+        chosen = (
+            available[0] if available else min(in_order, key=lambda address: self._cooldown_until[address])
+        )
+        self._current = self.all.index(chosen)
+        return chosen
+
+    def failed(self, address: str, now: float) -> None:
+        """Let it rest."""
+        self._cooldown_until[address] = now + self._cooldown_s
+
+    def answered(self, address: str) -> None:
+        """It need not rest any more."""
+        self._cooldown_until[address] = 0.0
+
+
+def retry_delay_s(failures: int, settings: RetrySettings, chance: float) -> float:
+    """Full jitter: a random part of first * 2^(failures - 1), capped. `chance` is from 0 to 1."""
+    ceiling: float = settings.delay_first_s * 2.0 ** min(max(failures, 1) - 1, 30)
+    return min(settings.delay_max_s, ceiling) * chance
+
+
+_HOST_PORT: Final = re.compile(r"(\[[^\s/?#@\]]+\]|[^\s:/?#@\\\[\]]+)(?::([0-9]{0,5}))?", re.ASCII)
+
+
+def normalize_address(address: str) -> str:
+    """`host`, `host:port` or a URL as a URL with a port: https:// but for this machine, as nodes speak unless told
+    otherwise. Nodes listen on 7410; `https://host` alone is a proxy's, and means 443. Below a path is a proxy, too.
+    `7420` alone is a port of this machine. Raises ValueError for anything else.
+    """
+    text = address.strip()
+    if re.fullmatch(r"[0-9]+", text, re.ASCII):
+        text = f"127.0.0.1:{text}"
+    scheme, _, rest = text.partition("://") if "://" in text else ("", "", text)
+    authority, _, path = rest.partition("/")
+    path = path.rstrip("/")
+    found = _HOST_PORT.fullmatch(authority)
+    problem = ""
+    if found is None or scheme.lower() not in ("", "http", "https") or re.search(r"[\s?#\\]", path):
+        problem = "give host:port, for example 127.0.0.1:7410"
+    elif path and not (found[2] or scheme.lower() == "https"):
+        problem = f"before a path say how to get there, for example https://{found[1]}/{path}"
+    elif found[2] and not 0 < int(found[2]) < 65536:
+        problem = "ports are from 1 to 65535"
+    if found is None or problem:
+        shown = re.sub(r"[^/@]*@", "…@", re.split(r"[?#]", address)[0])  # what is left out may be a secret
+        raise ValueError(f"{shown!r} is no address of a node; {problem}")
+    host = found[1]
+    port = found[2] or ("443" if scheme.lower() == "https" else "7410")
+    scheme = scheme.lower() or ("http" if is_loopback_host(host) else "https")
+    return f"{scheme}://{host}:{port}" + (f"/{path}" if path else "")
+
+
+class _Repeatable(Exception):
+    def __init__(
+        self, error: ClientError, retry_after_s: float, *, change_address: bool, definite: bool
+    ) -> None:
+        super().__init__()
+        self.error = error
+        self.retry_after_s = retry_after_s
+        self.change_address = change_address
+        self.definite = definite  # certainly nothing happened
+        self.is_overload = isinstance(error, ApiError) and error.status == 429
+
+
+class _StreamRefused(aiohttp.ClientConnectionError):
+    """The node is to be left; its `problem` may say for which others."""
+
+    def __init__(self, text: str, problem: ApiError) -> None:
+        super().__init__(problem.detail if problem.elsewhere else text)
+        self.problem = problem
+
+
+# What may be better soon. Nodes say 429 and 503; 502 and 504 are those of a proxy that has no answer of a node.
+_RETRYABLE_STATUSES: Final = (429, 502, 503, 504)
+# Of their codes, those that say that nothing was accepted.
+NO_EFFECT_CODES: Final = frozenset({"not_leader", "unavailable", "key_missing", "overloaded"})
+
+
+# Where a call waits that others have to agree to. A proxy may have put more before it.
+_CHANGE_REQUEST_LOCATION: Final = re.compile(r"/v1/decisions/rq-[0-9]+$")
+# Keys that mean the same in a header as in a body; others stay in the body alone.
+HEADER_SAFE_KEY: Final = re.compile(r"[!#-~]{1,200}")
+
+
+def _encode_json(body: Any) -> bytes:
+    """As JSON in UTF-8. Half an emoji, which a text has that was cut, goes as an escape. Raises UnicodeEncodeError for
+    bytes that are no text, as Python keeps them of arguments and file names."""
+    text = to_json(body)
+    try:
+        return text.encode()
+    except UnicodeEncodeError:
+        if re.search("[\udc80-\udcff]", text):
+            raise
+        return to_json(body, ascii_only=True).encode()
+
+
+def _login_expired_error(login: StoredLogin, reason: str = "") -> ApiError:
+    """`reason`: why it cannot be renewed here."""
+    return ApiError(
+        401,
+        {
+            "code": "login_expired",
+            "detail": f"the login of {login.subject} at {login.addresses[0]} is over{reason}",
+            "what_to_do": "Log in again: `thaiyyal-node login`. Or forget it: `thaiyyal-node logout`.",
+        },
+    )
+
+
+def _suggested_addresses(error: ClientError) -> tuple[str, ...]:
+    return error.elsewhere if isinstance(error, ApiError) else ()
+
+
+def _needs_admission(path: str) -> bool:
+    """Does this bring work that a full cluster refuses? Cancelling and operating never wait."""
+    return path in ("/v1/executions", "/v1/executions:batch") or "/signals/" in path
+
+
+def _error_for_response(response: aiohttp.ClientResponse, content: bytes) -> Exception:
+    """What to raise for an answer that is no success: _Repeatable for those of `_REPEATED`, else ApiError."""
+    if response.status < 400:
+        location = response.headers.get("Location", "elsewhere")
+        text = f"{response.url.origin()} is no node, and leads to {location[:200]}; give the address of that server"
+        return ApiError(response.status, {"code": "redirected", "detail": text})
+    problem = _parse_problem(content, response.status)
+    error = (NotRecorded if problem.get("code") == "not_recorded" else ApiError)(response.status, problem)
+    if response.status not in _RETRYABLE_STATUSES:
+        return error
+    wait = error.retry_after_s or parse_retry_after(response.headers.get("Retry-After"))
+    elsewhere = response.status != 429
+    return _Repeatable(error, wait, change_address=elsewhere, definite=error.code in NO_EFFECT_CODES)
+
+
+_MARKUP: Final = re.compile(r"<(script|style|title)\b.*?</\1>|<[^>]*>", re.DOTALL | re.IGNORECASE)
+
+
+async def _read_lines(content: aiohttp.StreamReader) -> AsyncIterator[str]:
+    """Lines without their end, each at most `_event_bytes_max`."""
+    rest = bytearray()
+    async for chunk in content.iter_any():
+        rest += chunk
+        if b"\n" in chunk:  # a long line is not searched and copied again for each of its parts
+            *whole, rest = rest.split(b"\n")
+            for line in whole:
+                yield line.decode().rstrip("\r")
+        if len(rest) > _event_bytes_max:
+            raise aiohttp.ClientPayloadError(f"an event has more than {_event_bytes_max} bytes")
+
+
+async def _read_events(response: aiohttp.ClientResponse) -> AsyncGenerator[tuple[str, dict[str, Any]]]:
+    """See Connection.events."""
+    if response.status in _RETRYABLE_STATUSES:
+        problem = ApiError(response.status, _parse_problem(await _read_body(response), response.status))
+        raise _StreamRefused("the node takes no streams now", problem)
+    if response.status >= 300:
+        raise _error_for_response(response, await _read_body(response))
+    if response.status == 204:
+        yield "end", {}
+    kind = data = ""
+    async for line in _read_lines(response.content):
+        if line.startswith("event: "):
+            kind = line[7:]
+        elif line.startswith(":"):
+            yield "", {}
+        elif line.startswith("data: "):
+            data += line[6:]
+        elif not line and kind == "complete":  # as graphql-sse says it
+            yield "end", {}
+        elif not line and data:
+            if kind == "problem":
+                raise _StreamRefused(data, ApiError(503, _parse_problem(data.encode(), 503)))
+            yield kind, from_json(data)
+            kind = data = ""
+
+
+async def _read_body(response: aiohttp.ClientResponse) -> bytes:
+    if (response.content_length or 0) > _response_bytes_max:
+        raise aiohttp.ClientPayloadError(f"the answer has more than {_response_bytes_max} bytes")
+    return await response.read()
+
+
+def _parse_problem(content: bytes, status: int) -> Mapping[str, Any]:
+    try:
+        document = json.loads(content)
+    except ValueError:  # of a proxy, and mostly a page for people
+        words = _MARKUP.sub(" ", content[:10_000].decode("utf-8", "replace")).split()
+        return {"detail": " ".join(words)[:300] or f"HTTP {status}"}
+    return document if isinstance(document, dict) else {"detail": str(document)[:300]}
+
+
+def parse_retry_after(header: str | None) -> float:
+    """Retry-After: seconds, or a date as proxies send it."""
+    if header is None:
+        return 0.0
+    if header.isascii() and header.isdigit():
+        return float(header[:9])
+    try:
+        retry_at = parsedate_to_datetime(header)
+    except ValueError:
+        return 0.0
+    return max(0.0, (retry_at - datetime.now(retry_at.tzinfo and UTC)).total_seconds())
+
+
+def _describe_failure(cause: BaseException) -> str:
+    """Why there was no answer, in the system's own words where it has some: `connection refused`."""
+    if isinstance(cause, TimeoutError):
+        return "no answer in time"
+    if isinstance(cause, aiohttp.ServerDisconnectedError):
+        return "the connection was closed without an answer; if the node speaks TLS, say https://HOST:PORT"
+    underneath = cause.os_error if isinstance(cause, aiohttp.ClientConnectorError) else cause
+    if isinstance(underneath, OSError) and underneath.errno is not None and underneath.errno > 0:
+        return os.strerror(underneath.errno).lower()
+    return str(underneath) or type(underneath).__name__

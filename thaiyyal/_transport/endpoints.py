@@ -1,0 +1,170 @@
+"""The ways to nodes: how each is called, what lets one in there, and whom to trust with TLS."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Sequence
+from functools import cache
+from typing import Final, NamedTuple
+from urllib.parse import quote, urlsplit
+
+from thaiyyal._transport.credentials import find_local_access
+from thaiyyal._transport.failover import failover_addresses_max, is_safe_failover
+from thaiyyal._transport.login_store import StoredLogin, find_login
+
+_SUGGESTED_MAX: Final = 8 * failover_addresses_max  # those of all regions
+
+
+class Endpoint(NamedTuple):
+    """How to call one node: its URL as it speaks, the headers that let one in, and whom to trust with TLS."""
+
+    url: str
+    headers: dict[str, str]
+    trusted: ssl.SSLContext | bool
+    login: StoredLogin | None = None
+    """Whose token is in the headers, where it is that of a login."""
+
+    @property
+    def ssl(self) -> ssl.SSLContext | bool:
+        """The `ssl` argument for aiohttp. The system's certificates are loaded for the first HTTPS request."""
+        return (
+            _system_context()
+            if self.trusted is True and urlsplit(self.url).scheme == "https"
+            else self.trusted
+        )
+
+
+class CaUnreadable(OSError):
+    """The file that names the CA to trust is missing, or holds no certificate."""
+
+
+class ConsistencyUnknown(ValueError):
+    """What was asked for is none."""
+
+
+@cache
+def _system_context() -> ssl.SSLContext:
+    context = ssl.create_default_context()
+    context.set_alpn_protocols(["http/1.1"])
+    return context
+
+
+def _ssl_context_for(ca: str | os.PathLike[str]) -> ssl.SSLContext:
+    try:
+        return ssl.create_default_context(cafile=ca)
+    except ssl.SSLError:
+        raise CaUnreadable(f"{ca}, the CA certificate to trust (THAIYYAL_CA), holds no certificate") from None
+    except OSError as error:
+        raise CaUnreadable(
+            f"{ca}, the CA certificate to trust (THAIYYAL_CA), cannot be read: {error.strerror}"
+        ) from None
+
+
+class EndpointResolver:
+    """The ways to the nodes of one client. A node makes a new local credential at each start, so they are renewed."""
+
+    def __init__(
+        self,
+        token: str | None,
+        tenant: str | None,
+        ca: str | os.PathLike[str] | None,
+        why: str | None = None,
+        consistency: str | None = None,
+        *,
+        masked: bool = False,
+    ) -> None:
+        """Without them: the environment's THAIYYAL_API_TOKEN, THAIYYAL_TENANT, THAIYYAL_CA. Raises CaUnreadable.
+
+        Without any token: the login that this user has for the node, else what the node has written for its own user.
+        """
+        environment = os.environ
+        self._token = token or environment.get("THAIYYAL_API_TOKEN") or None
+        self._tenant = tenant or environment.get("THAIYYAL_TENANT") or None
+        ca = ca or environment.get("THAIYYAL_CA") or None
+        self._ssl: ssl.SSLContext | bool = True if ca is None else _ssl_context_for(ca)
+        self._reason = {"X-Thaiyyal-Reason": quote(why, safe="")} if why else {}
+        self._masks = {"X-Thaiyyal-Masks": "all"} if masked else {}
+        consistency = consistency or environment.get("THAIYYAL_CONSISTENCY") or None
+        if consistency not in (None, "strong"):
+            raise ConsistencyUnknown(
+                f"the consistency (THAIYYAL_CONSISTENCY) is strong or not given, not {consistency[:50]!r}"
+            )
+        self._consistency = {"X-Thaiyyal-Consistency": consistency} if consistency else {}
+        self._cache: dict[str, Endpoint] = {}
+        self._suggested_by: dict[str, str] = {}
+
+    def follow(self, own: str, named: Sequence[str]) -> list[str]:
+        """Those that the node at `own` has named and that may be called as it is: by the same token or login, and
+        trusting the same certificates. What a node has written for its own user lets in nowhere else."""
+        endpoint = self.to(own)
+        is_local = "Authorization" in endpoint.headers and self._token is None and endpoint.login is None
+        found = [
+            address
+            for address in named
+            if is_safe_failover(endpoint.url, address)
+            and (not is_local or find_local_access(address) is not None)
+        ]
+        for address in found:
+            self._cache.pop(address, None)
+            self._suggested_by.pop(address, None)
+            self._suggested_by[address] = own
+        while len(self._suggested_by) > _SUGGESTED_MAX:
+            self._cache.pop(oldest := next(iter(self._suggested_by)), None)
+            del self._suggested_by[oldest]
+        return found
+
+    def own_of(self, address: str) -> str:
+        """The client's own address that has named this one; itself if it is one."""
+        return self._suggested_by.get(address, address)
+
+    def to(self, address: str) -> Endpoint:
+        """The way to a node by its address."""
+        endpoint = self._cache.get(address)
+        if endpoint is None:
+            endpoint = self._cache[address] = self._resolve(address)
+        return endpoint
+
+    def again(self, address: str) -> Endpoint:
+        """The way as it is now: other programs renew logins, too."""
+        endpoint = self._cache[address] = self._resolve(address)
+        return endpoint
+
+    def newer(self, address: str, than: Endpoint) -> Endpoint | None:
+        """After a 401: another way than that request took, if there is one by now. Others may have found it before."""
+        endpoint = self.again(address)
+        return None if endpoint.headers == than.headers else endpoint
+
+    def forget(self, address: str) -> None:
+        """After a call without an answer: a node that was starting then has written by now how to call it."""
+        self._cache.pop(address, None)
+
+    def _resolve(self, address: str) -> Endpoint:
+        if address not in self._suggested_by:
+            return self._resolve_configured(address)
+        endpoint = self._resolve_configured(self._suggested_by[address])
+        if self._token is not None or endpoint.login is not None or "Authorization" not in endpoint.headers:
+            return endpoint._replace(url=address)
+        headers = {name: value for name, value in endpoint.headers.items() if name != "Authorization"}
+        local = find_local_access(address)
+        if local is not None:
+            headers["Authorization"] = f"Bearer {local.token}"
+        return Endpoint(address, headers, endpoint.trusted)
+
+    def _resolve_configured(self, address: str) -> Endpoint:
+        local = (
+            None if urlsplit(address).path else find_local_access(address)
+        )  # below a path is a proxy, and no node
+        headers = {} if self._tenant is None else {"X-Thaiyyal-Tenant": self._tenant}
+        headers |= self._reason | self._masks | self._consistency
+        login = None if self._token else find_login(address)
+        if login is not None and login.is_over and local is not None:
+            login = None
+        found = login or local
+        token = self._token or (found.token if found is not None else None)
+        if token is not None:
+            headers["Authorization"] = f"Bearer {token}"
+        if local is None:
+            return Endpoint(address, headers, self._ssl, login)
+        trusted = ssl.create_default_context(cadata=local.ca) if local.ca else self._ssl
+        return Endpoint(local.url, headers, trusted, login)

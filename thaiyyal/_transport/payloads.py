@@ -1,0 +1,108 @@
+"""Values that are too big for a request: sent ahead, and named where they stand. The other way round what an answer
+only names is fetched."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.files import File
+
+FILES_INLINE_MAX: Final = 1024 * 1024
+"""Bytes of files in a request, which has up to 10 MiB: a third more would be the price of base64."""
+REST_INLINE_MAX: Final = 6 * 1024 * 1024
+INLINE_WITH_REFERENCES_MAX: Final = 30_000
+"""The cluster takes no more in a value that names others."""
+_REFERENCE_BYTES: Final = 64
+
+
+async def upload_if_large(
+    connection: ClusterConnection, value: Any, known: dict[int, Any] | None = None
+) -> Any:
+    """The value, or `{"$payload": …}` in its place or in those of its files if it is big. The cluster keeps what is
+    named for a day.
+
+    `known` remembers the files that were sent, for values that share them and live as long as it does.
+    """
+    return await _InlineBudget(connection, known).value(value)
+
+
+async def upload_large_fields(
+    connection: ClusterConnection, fields: Any, known: dict[int, Any] | None = None
+) -> Any:
+    """The same for each field of an object: the cluster takes them one by one."""
+    if not isinstance(fields, Mapping):
+        return fields
+    budget = _InlineBudget(connection, known)
+    return {name: await budget.value(value) for name, value in fields.items()}
+
+
+class _InlineBudget:
+    """How much of one request is taken."""
+
+    def __init__(self, connection: ClusterConnection, known: dict[int, Any] | None) -> None:
+        self._connection = connection
+        self._uploaded = {} if known is None else known
+        self._files = self._rest = 0
+
+    async def value(self, value: Any) -> Any:
+        files, rest = _estimate_sizes(value)
+        if self._files + files <= FILES_INLINE_MAX and self._rest + rest <= REST_INLINE_MAX:
+            self._files += files
+            self._rest += rest
+            return value
+        if files and rest <= INLINE_WITH_REFERENCES_MAX:
+            return await self._with_file_references(value)
+        return await self._reference_for(value)
+
+    async def _with_file_references(self, value: Any) -> Any:
+        if isinstance(value, bytes | bytearray | memoryview):
+            return await self._reference_for(value) if len(value) > _REFERENCE_BYTES else value
+        if isinstance(value, Mapping):
+            return {key: await self._with_file_references(item) for key, item in value.items()}
+        return (
+            [await self._with_file_references(item) for item in value]
+            if isinstance(value, list | tuple)
+            else value
+        )
+
+    async def _reference_for(self, value: Any) -> Any:
+        found = self._uploaded.get(id(value))
+        if found is None:
+            found = self._uploaded[id(value)] = await self._upload(value)
+        return found
+
+    async def _upload(self, value: Any) -> dict[str, str]:
+        query: dict[str, str] = {}
+        sent = value
+        if isinstance(value, bytes | bytearray | memoryview):
+            name = getattr(value, "name", None)
+            query = {"format": "bytes"} if name is None else {"format": "bytes", "name": name}
+            sent = File(value, getattr(value, "type", None), name)  # type: ignore[arg-type]
+        response = await self._connection.call("PUT", "/v1/payloads", query=query, body=sent)
+        return {"$payload": response["payload"]}
+
+
+def _estimate_sizes(value: Any) -> tuple[int, int]:
+    """Bytes of files, and about those of everything else."""
+    if isinstance(value, str):
+        return 0, len(value) if value.isascii() else len(value.encode("utf-8", "surrogatepass"))
+    if isinstance(value, bytes | bytearray | memoryview):
+        return len(value), _REFERENCE_BYTES
+    if isinstance(value, Mapping):
+        sizes = [_estimate_sizes(part) for pair in value.items() for part in pair]
+    elif isinstance(value, list | tuple):
+        sizes = list(map(_estimate_sizes, value))
+    else:
+        return 0, 9
+    return sum(files for files, _ in sizes), sum(rest for _, rest in sizes) + 5
+
+
+async def fetch_references(connection: ClusterConnection, value: Any) -> Any:
+    """The value with what it only names, `{"$payload": …, "bytes": …}`."""
+    if isinstance(value, dict):
+        if value.keys() == {"$payload", "bytes"}:
+            return await connection.call("GET", f"/v1/payloads/{value['$payload']}", answer_s=600.0)
+        return {key: await fetch_references(connection, item) for key, item in value.items()}
+    return [await fetch_references(connection, item) for item in value] if isinstance(value, list) else value

@@ -1,0 +1,440 @@
+"""Who is let into the API, from Python: `client.access` of a `Client` or a `SyncClient`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass, field
+from types import EllipsisType
+from typing import Any, Final, Literal, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.api.access.signing import SigningKey, public_key_text
+from thaiyyal.models import parse_dataclass
+
+Role = Literal["guest", "viewer", "operator", "author", "admin"]
+_DOCUMENTS_PATH: Final = "/v1/access/documents"
+
+
+@dataclass(frozen=True, slots=True)
+class ApiToken:
+    """What lists show of a token; `text` only in the answer to its creation."""
+
+    id: str
+    name: str
+    tenant: str
+    role: Role
+    created_at: str
+    created_by: str
+    expires_at: str
+    used_at: str | None = None
+    requests_per_s_max: float = 0.0
+    text: str | None = field(default=None, repr=False)
+    documents_only: bool = False
+    suspended: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TrustedDocument:
+    """A GraphQL document that the cluster keeps. `id`: `sha256:` and the hash of its text in UTF-8. `text` only from
+    `get_document`."""
+
+    id: str
+    name: str
+    bytes: int
+    created_at: str
+    created_by: str
+    text: str | None = field(default=None, repr=False)
+
+
+class AccessCalls:
+    """Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def whoami(self) -> Mapping[str, Any]:
+        """`{"subject", "method", "tenant", "everywhere", "role", "permissions"}`."""
+        return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/whoami"))
+
+    async def create_token(
+        self,
+        name: str,
+        *,
+        role: Role = "viewer",
+        tenant: str | None = None,
+        ttl_s: float = 90 * 86400.0,
+        requests_per_s_max: float = 0.0,
+        documents_only: bool = False,
+    ) -> ApiToken:
+        """A new token; its `text` is never shown again. `tenant` `*`: all of them; without one that of the caller.
+        `documents_only`: it may run trusted GraphQL documents, and nothing else."""
+        body = {"name": name, "role": role, "ttl_s": ttl_s, "requests_per_s_max": requests_per_s_max}
+        if tenant is not None:
+            body["tenant"] = tenant
+        if documents_only:  # earlier releases refuse the field
+            body["documents_only"] = True
+        return parse_dataclass(
+            ApiToken, await self._connection.call("POST", "/v1/access/tokens", body=body, repeatable=False)
+        )
+
+    async def recover(self) -> ApiToken:
+        """An admin's token that no rule binds for an hour: for the user that runs the node."""
+        return parse_dataclass(
+            ApiToken, await self._connection.call("POST", "/v1/access/tokens:recover", repeatable=False)
+        )
+
+    async def tokens(self) -> tuple[ApiToken, ...]:
+        """Those of the caller's tenant, or all when its role holds everywhere."""
+        response = await self._connection.call("GET", "/v1/access/tokens")
+        return tuple(parse_dataclass(ApiToken, item) for item in response["tokens"])
+
+    async def revoke_token(self, token_id: str) -> None:
+        """Nobody is let in with it any more."""
+        await self._connection.call(
+            "DELETE", f"/v1/access/tokens/{quote(token_id, safe='')}", repeatable=False
+        )
+
+    async def confirm_token(self, token_id: str) -> None:
+        """Make a token valid again that a restore or recovery suspended."""
+        await self._connection.call("POST", f"/v1/access/tokens/{quote(token_id, safe='')}/confirm")
+
+    async def put_document(self, text: str, *, name: str = "", dry_run: bool = False) -> TrustedDocument:
+        """Keep a GraphQL document under the hash of this very text; `dry_run`: only check it. One that is wrong is
+        `document_invalid`, with `problems`."""
+        body = {"text": text, "name": name, "dry_run": dry_run}
+        return parse_dataclass(
+            TrustedDocument, await self._connection.call("POST", _DOCUMENTS_PATH, body=body)
+        )
+
+    async def documents(self) -> tuple[TrustedDocument, ...]:
+        """All trusted documents of the caller's tenant, without their texts."""
+        found: list[TrustedDocument] = []
+        query = {"limit": "500"}
+        while True:
+            response = await self._connection.call("GET", _DOCUMENTS_PATH, query=query)
+            found += [parse_dataclass(TrustedDocument, item) for item in response["items"]]
+            if not response["cursor"]:
+                return tuple(found)
+            query["cursor"] = response["cursor"]
+
+    async def get_document(self, document_id: str) -> TrustedDocument:
+        """With its text. `not_found` without one."""
+        return parse_dataclass(
+            TrustedDocument, await self._connection.call("GET", _document_path(document_id))
+        )
+
+    async def delete_document(self, document_id: str) -> None:
+        """It is not run by its id any more, nor by tokens that are `documents_only`."""
+        await self._connection.call("DELETE", _document_path(document_id), repeatable=False)
+
+    async def quotas(self) -> tuple[Mapping[str, Any], ...]:
+        """Tenants with limits of their own."""
+        return tuple((await self._connection.call("GET", "/v1/access/quotas"))["quotas"])
+
+    async def set_quota(
+        self,
+        tenant: str,
+        *,
+        executions_live_max: int | EllipsisType | None = ...,
+        tasks_queued_max: int | EllipsisType | None = ...,
+        state_bytes_max: int | EllipsisType | None = ...,
+        payload_bytes_max: int | EllipsisType | None = ...,
+        millicpu_max: int | EllipsisType | None = ...,
+        memory_bytes_max: int | EllipsisType | None = ...,
+        share: float | EllipsisType | None = ...,
+    ) -> Mapping[str, Any]:
+        """What a tenant may have at once; None: as every tenant.
+
+        Each of the last three stays as it is unless it is given. The first four are set together: what is not given of
+        them is None, unless the call gives only some of the last three.
+        """
+        limits = {
+            "executions_live_max": executions_live_max,
+            "tasks_queued_max": tasks_queued_max,
+            "state_bytes_max": state_bytes_max,
+            "payload_bytes_max": payload_bytes_max,
+            "millicpu_max": millicpu_max,
+            "memory_bytes_max": memory_bytes_max,
+            "share": share,
+        }
+        body = {name: limit for name, limit in limits.items() if limit is not ...}
+        path = f"/v1/access/quotas/{quote(tenant, safe='')}"
+        return cast(Mapping[str, Any], await self._connection.call("PUT", path, body=body))
+
+    async def rules(self, *, everywhere: bool = False, built_in: bool = False) -> Mapping[str, Any]:
+        """`{"text", "revision", "rules", …}` of the tenant, or of all tenants. `built_in`: what roles permit."""
+        query = {"built_in": "1"} if built_in else None
+        path = _rules_path(everywhere and not built_in)
+        return cast(Mapping[str, Any], await self._connection.call("GET", path, query=query))
+
+    async def put_rules(
+        self, text: str, *, everywhere: bool = False, if_revision: int | None = None
+    ) -> Mapping[str, Any]:
+        """Replace them; "" takes them away. With `if_revision` only those of this revision."""
+        body = {"text": text, "if_revision": if_revision}
+        response = await self._connection.call(
+            "PUT", _rules_path(everywhere), body=_without_none(body), repeatable=False
+        )
+        return cast(Mapping[str, Any], response)
+
+    async def plan_rules(self, text: str, *, days: float = 30.0) -> Mapping[str, Any]:
+        """What these rules would have decided otherwise: `{"since", "calls", "changes", …}`."""
+        body = {"text": text, "days": days}
+        return cast(
+            Mapping[str, Any], await self._connection.call("POST", "/v1/access/rules:plan", body=body)
+        )
+
+    async def reach(
+        self,
+        workflow: str | None = None,
+        *,
+        since_s: float = 30 * 86400.0,
+        by_step: bool = False,
+        refused: bool = False,
+    ) -> Mapping[str, Any]:
+        """What steps have used and were refused: `{"uses": […], "text", …}`; `text` has it as rules. `by_step`: those
+        about connections name steps, not workflows. `refused`: only that."""
+        query = {"since_s": f"{since_s:.3f}", "by_step": f"{by_step:d}", "refused": f"{refused:d}"}
+        query |= {} if workflow is None else {"workflow": workflow}
+        return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/access/reach", query=query))
+
+    async def plan_reach(self, text: str, *, days: float = 30.0) -> Mapping[str, Any]:
+        """What these rules would cut off of what steps have used: `{"changes", "behind_walls", …}`."""
+        body = {"text": text, "days": days}
+        return cast(
+            Mapping[str, Any], await self._connection.call("POST", "/v1/access/reach:plan", body=body)
+        )
+
+    async def why(
+        self,
+        permission: str,
+        *,
+        workflow: str | None = None,
+        queue: str | None = None,
+        secret: str | None = None,
+        connection: str | None = None,
+        data_class: str | None = None,
+        who: str | None = None,
+        role: Role | None = None,
+        groups: Sequence[str] = (),
+        signers: Sequence[str] = (),
+        intervention: bool = False,
+    ) -> Mapping[str, Any]:
+        """May the caller, or `who`, do that: `{"answer": "yes", "no" or "held", "rules", "role", "grants", …}`.
+
+        With `intervention`, the rules are evaluated for a manual intervention, such as a skip or an edited input.
+        """
+        query = {
+            "permission": permission,
+            "workflow": workflow,
+            "queue": queue,
+            "secret": secret,
+            "connection": connection,
+            "who": who,
+        }
+        query |= {"class": data_class, "intervention": "1" if intervention else None}
+        query |= {"role": role, "groups": ",".join(groups) or None, "signers": ",".join(signers) or None}
+        return cast(
+            Mapping[str, Any],
+            await self._connection.call("GET", "/v1/access/why", query=_without_none(query)),
+        )
+
+    async def why_step(self, step: str, action: str, thing: str) -> Mapping[str, Any]:
+        """May the step `WORKFLOW/STEP_ID` `connect` to `HOST:PORT`, read a `secret`, show its `identity` to an
+        audience, or `write` a folder: `{"answer": "yes" or "no", "rules", "notes", …}`."""
+        query = {"permission": action, "step": step, "thing": thing}
+        return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/access/why", query=query))
+
+    async def add_key(self, name: str, key: str | bytes) -> SigningKey:
+        """Let what this key signs count as signed by `name`. `key`: what its `.pub` file has. Raises ValueError, and
+        sends nothing, for what is no public key."""
+        path, body = f"/v1/access/keys/{quote(name, safe='')}", {"key": public_key_text(key)}
+        return parse_dataclass(SigningKey, await self._connection.call("POST", path, body=body))
+
+    async def keys(self) -> tuple[SigningKey, ...]:
+        """Those that sign workflows in the caller's tenant."""
+        response = await self._connection.call("GET", "/v1/access/keys")
+        return tuple(parse_dataclass(SigningKey, item) for item in response["keys"])
+
+    async def remove_key(self, name: str, *, fingerprint: str | None = None) -> None:
+        """All keys of `name`, or one of them. Versions that they have signed stay."""
+        path, query = f"/v1/access/keys/{quote(name, safe='')}", _without_none({"fingerprint": fingerprint})
+        await self._connection.call("DELETE", path, query=query, repeatable=False)
+
+    async def grants(self) -> tuple[Mapping[str, Any], ...]:
+        """Roles that somebody has for a time, in the caller's tenant."""
+        return tuple((await self._connection.call("GET", "/v1/access/grants"))["grants"])
+
+    async def grant(
+        self,
+        role: Role,
+        *,
+        reason: str,
+        for_s: float = 8 * 3600.0,
+        who: str | None = None,
+        workflows: Sequence[str] = (),
+    ) -> Mapping[str, Any]:
+        """Give a role for a time; without `who` to the caller. Who may not give it asks for it by this."""
+        body = {"role": role, "reason": reason, "for_s": for_s, "who": who, "workflows": list(workflows)}
+        response = await self._connection.call(
+            "POST", "/v1/access/grants", body=_without_none(body), repeatable=False
+        )
+        return cast(Mapping[str, Any], response)
+
+    async def revoke_grant(self, grant_id: str) -> None:
+        """End it before its time."""
+        path = f"/v1/access/grants/{quote(grant_id, safe='')}"
+        await self._connection.call("DELETE", path, repeatable=False)
+
+    async def confirm_grant(self, grant_id: str) -> None:
+        """Make a temporary grant valid again that a restore or recovery suspended."""
+        await self._connection.call("POST", f"/v1/access/grants/{quote(grant_id, safe='')}/confirm")
+
+    async def identity(
+        self, *, workflow: str | None = None, step: str | None = None, documents: bool = False
+    ) -> Mapping[str, Any]:
+        """Of the names of steps: `{"issuer", "trust_domain", "keys", …}`. With `step` also its `name`; with
+        `documents` also these, by their paths below the issuer."""
+        query = {"workflow": workflow, "step": step, "documents": "1" if documents else None}
+        return cast(
+            Mapping[str, Any],
+            await self._connection.call("GET", "/v1/access/identity", query=_without_none(query)),
+        )
+
+    async def rotate_identity(self, *, at_once: bool = False) -> Mapping[str, Any]:
+        """Publish a new key for the names of steps. `at_once`: it signs now, and all others are withdrawn."""
+        path, body = "/v1/access/identity:rotate", {"at_once": at_once}
+        return cast(Mapping[str, Any], await self._connection.call("POST", path, body=body, repeatable=False))
+
+
+def _document_path(document_id: str) -> str:
+    return f"{_DOCUMENTS_PATH}/{quote(document_id, safe='')}"
+
+
+def _rules_path(everywhere: bool) -> str:
+    return "/v1/cluster/rules" if everywhere else "/v1/access/rules"
+
+
+def _without_none(fields: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value is not None}
+
+
+class SyncAccess:
+    """`SyncClient.access`: the methods of `AccessCalls`, blocking."""
+
+    def __init__(self, calls: AccessCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def whoami(self) -> Mapping[str, Any]:
+        """See AccessCalls.whoami."""
+        return cast(Mapping[str, Any], self._wait(self._calls.whoami()))
+
+    def create_token(self, name: str, **options: Any) -> ApiToken:
+        """See AccessCalls.create_token."""
+        return cast(ApiToken, self._wait(self._calls.create_token(name, **options)))
+
+    def recover(self) -> ApiToken:
+        """See AccessCalls.recover."""
+        return cast(ApiToken, self._wait(self._calls.recover()))
+
+    def tokens(self) -> tuple[ApiToken, ...]:
+        """See AccessCalls.tokens."""
+        return cast(tuple[ApiToken, ...], self._wait(self._calls.tokens()))
+
+    def revoke_token(self, token_id: str) -> None:
+        """See AccessCalls.revoke_token."""
+        self._wait(self._calls.revoke_token(token_id))
+
+    def confirm_token(self, token_id: str) -> None:
+        """See AccessCalls.confirm_token."""
+        self._wait(self._calls.confirm_token(token_id))
+
+    def put_document(self, text: str, *, name: str = "", dry_run: bool = False) -> TrustedDocument:
+        """See AccessCalls.put_document."""
+        return cast(TrustedDocument, self._wait(self._calls.put_document(text, name=name, dry_run=dry_run)))
+
+    def documents(self) -> tuple[TrustedDocument, ...]:
+        """See AccessCalls.documents."""
+        return cast(tuple[TrustedDocument, ...], self._wait(self._calls.documents()))
+
+    def get_document(self, document_id: str) -> TrustedDocument:
+        """See AccessCalls.get_document."""
+        return cast(TrustedDocument, self._wait(self._calls.get_document(document_id)))
+
+    def delete_document(self, document_id: str) -> None:
+        """See AccessCalls.delete_document."""
+        self._wait(self._calls.delete_document(document_id))
+
+    def quotas(self) -> tuple[Mapping[str, Any], ...]:
+        """See AccessCalls.quotas."""
+        return cast(tuple[Mapping[str, Any], ...], self._wait(self._calls.quotas()))
+
+    def set_quota(self, tenant: str, **limits: Any) -> Mapping[str, Any]:
+        """See AccessCalls.set_quota."""
+        return cast(Mapping[str, Any], self._wait(self._calls.set_quota(tenant, **limits)))
+
+    def rules(self, **options: bool) -> Mapping[str, Any]:
+        """See AccessCalls.rules."""
+        return cast(Mapping[str, Any], self._wait(self._calls.rules(**options)))
+
+    def put_rules(self, text: str, **options: Any) -> Mapping[str, Any]:
+        """See AccessCalls.put_rules."""
+        return cast(Mapping[str, Any], self._wait(self._calls.put_rules(text, **options)))
+
+    def plan_rules(self, text: str, **options: float) -> Mapping[str, Any]:
+        """See AccessCalls.plan_rules."""
+        return cast(Mapping[str, Any], self._wait(self._calls.plan_rules(text, **options)))
+
+    def reach(self, workflow: str | None = None, **options: Any) -> Mapping[str, Any]:
+        """See AccessCalls.reach."""
+        return cast(Mapping[str, Any], self._wait(self._calls.reach(workflow, **options)))
+
+    def plan_reach(self, text: str, **options: float) -> Mapping[str, Any]:
+        """See AccessCalls.plan_reach."""
+        return cast(Mapping[str, Any], self._wait(self._calls.plan_reach(text, **options)))
+
+    def why(self, permission: str, **options: Any) -> Mapping[str, Any]:
+        """See AccessCalls.why."""
+        return cast(Mapping[str, Any], self._wait(self._calls.why(permission, **options)))
+
+    def why_step(self, step: str, action: str, thing: str) -> Mapping[str, Any]:
+        """See AccessCalls.why_step."""
+        return cast(Mapping[str, Any], self._wait(self._calls.why_step(step, action, thing)))
+
+    def add_key(self, name: str, key: str | bytes) -> SigningKey:
+        """See AccessCalls.add_key."""
+        return cast(SigningKey, self._wait(self._calls.add_key(name, key)))
+
+    def keys(self) -> tuple[SigningKey, ...]:
+        """See AccessCalls.keys."""
+        return cast(tuple[SigningKey, ...], self._wait(self._calls.keys()))
+
+    def remove_key(self, name: str, *, fingerprint: str | None = None) -> None:
+        """See AccessCalls.remove_key."""
+        self._wait(self._calls.remove_key(name, fingerprint=fingerprint))
+
+    def grants(self) -> tuple[Mapping[str, Any], ...]:
+        """See AccessCalls.grants."""
+        return cast(tuple[Mapping[str, Any], ...], self._wait(self._calls.grants()))
+
+    def grant(self, role: Role, **options: Any) -> Mapping[str, Any]:
+        """See AccessCalls.grant."""
+        return cast(Mapping[str, Any], self._wait(self._calls.grant(role, **options)))
+
+    def revoke_grant(self, grant_id: str) -> None:
+        """See AccessCalls.revoke_grant."""
+        self._wait(self._calls.revoke_grant(grant_id))
+
+    def confirm_grant(self, grant_id: str) -> None:
+        """See AccessCalls.confirm_grant."""
+        self._wait(self._calls.confirm_grant(grant_id))
+
+    def identity(self, **options: Any) -> Mapping[str, Any]:
+        """See AccessCalls.identity."""
+        return cast(Mapping[str, Any], self._wait(self._calls.identity(**options)))
+
+    def rotate_identity(self, **options: bool) -> Mapping[str, Any]:
+        """See AccessCalls.rotate_identity."""
+        return cast(Mapping[str, Any], self._wait(self._calls.rotate_identity(**options)))

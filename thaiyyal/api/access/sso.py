@@ -1,0 +1,121 @@
+"""People log in at their company's issuer, from Python: `client.logins` of a `Client` or a `SyncClient`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.login_store import (
+    StoredLogin,
+    delete_login,
+    find_login,
+    lock_login_store,
+    parse_login,
+    save_login,
+)
+from thaiyyal.errors import ApiError, ClientError
+from thaiyyal.models import parse_dataclass
+
+_SLOW_DOWN_S: Final = 5.0  # RFC 8628, 3.5
+
+
+@dataclass(frozen=True, slots=True)
+class LoginCode:
+    """What somebody enters in a browser, at `address`; at `address_with_code` it is filled in."""
+
+    user_code: str
+    address: str
+    address_with_code: str | None
+    expires_in_s: float
+    interval_s: float
+    device_code: str = field(repr=False)
+
+
+class LoginCalls:
+    """Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
+        """Wait until somebody has entered the code that `show` gets; who it was.
+
+        The login is kept for this user, for all addresses of the client: every client and command that has no token
+        finds it there. Raises OSError where it cannot be.
+
+        `fresh`: they prove who they are even if the issuer knows them still, as `login_too_old` asks for.
+        """
+        async with lock_login_store():
+            pass  # nobody enters a code for nothing
+        call = self._connection.call
+        query = {"fresh": "1"} if fresh else None
+        code = parse_dataclass(
+            LoginCode, await call("POST", "/v1/login/device", query=query, repeatable=False)
+        )
+        show(code)
+        deadline, pause_s = time.monotonic() + code.expires_in_s, code.interval_s
+        while time.monotonic() < deadline:
+            await asyncio.sleep(pause_s)
+            body = {"device_code": code.device_code}
+            response = await call("POST", "/v1/login/device:finish", body=body, repeatable=False)
+            if "token" in response:
+                login = parse_login(response, self._connection.addresses)
+                async with lock_login_store():
+                    previous = find_login(self._connection.addresses[0])
+                    save_login(login)
+                # A login that other addresses still use must stay valid.
+                if previous is not None and not any(
+                    (stored := find_login(address)) and stored.token == previous.token
+                    for address in previous.addresses
+                ):
+                    await self._revoke_jwt(previous)
+                return login.subject
+            if response["slow_down"]:
+                pause_s += _SLOW_DOWN_S
+        raise ApiError(410, {"code": "login_expired", "detail": "nobody has entered the code in time"})
+
+    async def log_out(self) -> bool | None:
+        """Forget the login for these addresses, and have the issuer take it back.
+
+        The cluster also revokes the login's JWT, if a node responds. Return None if there was no login, and False if
+        the issuer did not revoke it.
+        """
+        async with lock_login_store():
+            login = delete_login(self._connection.addresses)
+        if login is None:
+            return None
+        await self._revoke_jwt(login)
+        if not login.refresh_token:
+            return False
+        body = {"refresh_token": login.refresh_token}
+        try:
+            return bool((await self._connection.call("POST", "/v1/login:end", body=body))["revoked"])
+        except ClientError:
+            return False
+
+    async def _revoke_jwt(self, login: StoredLogin) -> None:
+        """Ask the cluster to reject the JWT of a login. If that fails, the JWT stays valid until it expires."""
+        with suppress(ClientError):
+            await self._connection.call_with_token(login.token, "DELETE", "/v1/sessions/current")
+
+
+class SyncLogins:
+    """`SyncClient.logins`: the methods of `LoginCalls`, blocking."""
+
+    def __init__(self, calls: LoginCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def log_in(self, show: Callable[[LoginCode], None], *, fresh: bool = False) -> str:
+        """See LoginCalls.log_in."""
+        return str(self._wait(self._calls.log_in(show, fresh=fresh)))
+
+    def log_out(self) -> bool | None:
+        """See LoginCalls.log_out."""
+        found: bool | None = self._wait(self._calls.log_out())
+        return found

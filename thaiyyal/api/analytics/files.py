@@ -1,0 +1,198 @@
+"""Rows of analytics that leave and come as files; these calls are those of `client.analytics` too.
+
+with open("order.xes", "wb") as file:
+    await client.analytics.export(file.write, "order", format="xes", last="30d")
+await client.analytics.import_log("loans", Path("loans.xes.gz").read_bytes())
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, fields
+from typing import Any, Final, TypeVar, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.files import File
+
+T = TypeVar("T")
+ChunkWriter = Callable[[bytes], object]
+
+EXPORT_HEADER: Final = "X-Thaiyyal-Export"
+"""JSON with the fields of Exported."""
+_IMPORT_TIMEOUT_S: Final = 1500.0  # to send a log, read it, and copy it to the voters
+_DELETE_TIMEOUT_S: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class ExportSummary:
+    """What an export has, and how fresh it is. `counts`: `rows`; or `cases` and `events`; or `objects` and `events`."""
+
+    counts: Mapping[str, int]
+    bytes: int
+    complete_until: str
+    gaps: Sequence[Mapping[str, str]]
+    node: str
+    withheld: Sequence[Mapping[str, Any]] = ()  # facts that are NULL in some rows because of encrypted data
+
+
+@dataclass(frozen=True, slots=True)
+class ImportedLog:
+    """`workflow`: what the tables call it. `notes`: what was not as XES wants it, each with `what`, `count`, `text`."""
+
+    name: str
+    workflow: str
+    cases: int
+    events: int
+    bytes: int
+    since: str
+    until: str
+    by: str
+    imported_at: str
+    notes: Sequence[Mapping[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class TableFile:
+    """A Parquet file of one voter. It never changes."""
+
+    name: str
+    table: str
+    tenant: str
+    day: str
+    rows: int
+    bytes: int
+    sha256: str
+
+
+@dataclass(frozen=True, slots=True)
+class TableFiles:
+    """The files that are valid on the voter `node` at one moment. `tenant`: None for those of all."""
+
+    cluster_id: str
+    tenant: str | None
+    files: tuple[TableFile, ...]
+    complete_until: str
+    gaps: Sequence[Mapping[str, str]]
+    node: str
+
+
+class AnalyticsFiles:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def export(
+        self,
+        write: ChunkWriter,
+        workflow: str | None = None,
+        *,
+        format: str = "parquet",
+        table: str | None = None,
+        last: str | None = None,
+        since: str | None = None,
+        until: str | None = None,
+        tags: Sequence[str] = (),
+        starts: bool = False,
+    ) -> ExportSummary:
+        """Gives `write` a file, piece by piece: `parquet` or `csv` of a `table`; `xes`, with `starts` two events for an
+        attempt; `ocel`, with `tags` as objects.
+
+        The node makes all of it before the first piece, in up to five minutes: for more than one, the client needs a
+        longer `RetrySettings.answer_timeout_s`."""
+        given = {"workflow": workflow, "table": table, "last": last, "since": since, "until": until}
+        given |= {"format": format, "tags": ",".join(tags) or None, "starts": "1" if starts else None}
+        headers = await self._download("/v1/analytics/export", given, write)
+        return _parse_dataclass(ExportSummary, {"withheld": (), **json.loads(headers[EXPORT_HEADER])})
+
+    async def import_log(self, name: str, content: bytes, *, replace: bool = False) -> ImportedLog:
+        """XES, packed by gzip or not, becomes the workflow `log/NAME`. `conflict` where another log has the name."""
+        response = await self._connection.call(
+            "PUT",
+            _log_path(name),
+            query={"replace": "1"} if replace else {},
+            body=File(content),
+            answer_s=_IMPORT_TIMEOUT_S,
+        )
+        return _parse_dataclass(ImportedLog, response)
+
+    async def logs(self) -> tuple[ImportedLog, ...]:
+        """The imported logs, by name."""
+        response = await self._connection.call("GET", "/v1/analytics/logs")
+        return tuple(_parse_dataclass(ImportedLog, each) for each in response["logs"])
+
+    async def delete_log(self, name: str) -> None:
+        """With its rows. `not_found` without one."""
+        await self._connection.call("DELETE", _log_path(name), answer_s=_DELETE_TIMEOUT_S)
+
+    async def files(self, *, node: str | None = None, all_tenants: bool = False) -> TableFiles:
+        """The files of the tables. Each voter has files of its own: `node` stays with one."""
+        query = _without_none({"node": node, "all_tenants": "1" if all_tenants else None})
+        response = await self._connection.call("GET", "/v1/analytics/files", query=query, answer_s=30.0)
+        return _parse_dataclass(
+            TableFiles,
+            {**response, "files": tuple(_parse_dataclass(TableFile, f) for f in response["files"])},
+        )
+
+    async def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
+        """Gives `write` one of them, piece by piece. `not_found` once it was merged with others."""
+        given = {"node": files.node, "day": file.day, "all_tenants": "1" if files.tenant is None else None}
+        await self._download(f"/v1/analytics/files/{quote(file.name, safe='')}", given, write)
+
+    async def _download(
+        self, path: str, given: Mapping[str, str | None], write: ChunkWriter
+    ) -> Mapping[str, str]:
+        headers: list[Mapping[str, str]] = []
+        chunks = self._connection.parts(path, query=_without_none(given), on_headers=headers.append)
+        async with aclosing(cast(AsyncGenerator[bytes, None], chunks)):
+            async for chunk in chunks:
+                write(chunk)
+        return headers[0]
+
+
+class SyncAnalyticsFiles:
+    """The methods of `AnalyticsFiles`, blocking. `write` is called in the client's thread."""
+
+    def __init__(self, calls: AnalyticsFiles, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._files = calls
+        self._wait = wait
+
+    def export(self, write: ChunkWriter, workflow: str | None = None, **options: Any) -> ExportSummary:
+        """See AnalyticsFiles.export."""
+        return cast(ExportSummary, self._wait(self._files.export(write, workflow, **options)))
+
+    def import_log(self, name: str, content: bytes, *, replace: bool = False) -> ImportedLog:
+        """See AnalyticsFiles.import_log."""
+        return cast(ImportedLog, self._wait(self._files.import_log(name, content, replace=replace)))
+
+    def logs(self) -> tuple[ImportedLog, ...]:
+        """See AnalyticsFiles.logs."""
+        return cast(tuple[ImportedLog, ...], self._wait(self._files.logs()))
+
+    def delete_log(self, name: str) -> None:
+        """See AnalyticsFiles.delete_log."""
+        self._wait(self._files.delete_log(name))
+
+    def files(self, *, node: str | None = None, all_tenants: bool = False) -> TableFiles:
+        """See AnalyticsFiles.files."""
+        return cast(TableFiles, self._wait(self._files.files(node=node, all_tenants=all_tenants)))
+
+    def read_file(self, write: ChunkWriter, files: TableFiles, file: TableFile) -> None:
+        """See AnalyticsFiles.read_file."""
+        self._wait(self._files.read_file(write, files, file))
+
+
+def _log_path(name: str) -> str:
+    return f"/v1/analytics/logs/{quote(name.removeprefix('log/'), safe='')}"
+
+
+def _without_none(given: Mapping[str, str | None]) -> dict[str, str]:
+    return {name: value for name, value in given.items() if value is not None}
+
+
+def _parse_dataclass(kind: type[T], response: Mapping[str, Any]) -> T:
+    """Fields that a later version adds are left out."""
+    return kind(**{field.name: response[field.name] for field in fields(kind)})  # type: ignore[arg-type]

@@ -1,0 +1,131 @@
+"""Reports for auditors, and reviews of access: `client.compliance` of a `Client` or a `SyncClient`.
+
+report = await client.compliance.report("soc2", "2026-01-01", "2026-03-31")
+failing = [check["id"] for check in report["checks"] if check["result"] == "exceptions"]
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from datetime import date
+from typing import Any, Final
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+
+Document = Mapping[str, Any]
+OnProgress = Callable[[float], None]
+_REVIEW_BATCH_MAX: Final = 100
+"""A node takes no more at once."""
+
+
+class ComplianceCalls:
+    """The calls; a part of Client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def standards(self) -> Document:
+        """`standards` that there are reports for, and all `checks` with the controls that they speak to."""
+        found: Document = await self._connection.call("GET", "/v1/compliance/standards")
+        return found
+
+    async def report(
+        self,
+        standard: str,
+        first: date | str,
+        last: date | str,
+        *,
+        tenant: str | None = None,
+        organization: str | None = None,
+        on_progress: OnProgress | None = None,
+    ) -> Document:
+        """Generate the report for the days from `first` to `last`, inclusive and in UTC.
+
+        The report shows `organization` at the top, with the period and the caller as its author. A long audit log takes
+        minutes to read, and `on_progress` receives the progress from 0 to 1.
+        """
+        return await self._poll_report(standard, "report", first, last, tenant, organization, on_progress)
+
+    async def files(
+        self,
+        standard: str,
+        first: date | str,
+        last: date | str,
+        *,
+        tenant: str | None = None,
+        organization: str | None = None,
+        on_progress: OnProgress | None = None,
+    ) -> Mapping[str, str]:
+        """The same as signed files: texts by name, to be written as UTF-8 with their line ends as they are."""
+        return await self._poll_report(standard, "files", first, last, tenant, organization, on_progress)
+
+    async def _poll_report(
+        self,
+        standard: str,
+        name: str,
+        first: date | str,
+        last: date | str,
+        tenant: str | None,
+        organization: str | None,
+        on_progress: OnProgress | None,
+    ) -> Document:
+        path = f"/v1/compliance/reports/{quote(standard, safe='')}{'/files' if name == 'files' else ''}"
+        query = {"from": str(first), "to": str(last)} | ({} if tenant is None else {"tenant": tenant})
+        if organization:
+            query["organization"] = organization
+        while (response := await self._connection.call("GET", path, query=query))[name] is None:
+            if on_progress is not None:
+                on_progress(response["progress"])
+        found: Document = response[name]
+        return found
+
+    async def review(self) -> Document:
+        """Who may do what in the tenant: all `entries`, each with its last use and its last review."""
+        found: dict[str, Any] = await self._connection.call("GET", "/v1/access/review")
+        while (cursor := found.pop("cursor")) is not None:
+            page = await self._connection.call("GET", "/v1/access/review", query={"cursor": cursor})
+            found |= {"entries": found["entries"] + page["entries"], "cursor": page["cursor"]}
+        return found
+
+    async def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
+        """By the ids of entries. What is taken away is gone when it returns; each answer is in the audit log."""
+        keep_ids, revoke_ids = list(keep), list(take_away)
+        for at in range(0, max(len(keep_ids), len(revoke_ids)), _REVIEW_BATCH_MAX):
+            body = {
+                "keep": keep_ids[at : at + _REVIEW_BATCH_MAX],
+                "take_away": revoke_ids[at : at + _REVIEW_BATCH_MAX],
+            }
+            await self._connection.call("POST", "/v1/access/review", body=body)
+
+
+class SyncCompliance:
+    """ComplianceCalls for SyncClient."""
+
+    def __init__(self, calls: ComplianceCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def standards(self) -> Document:
+        """See ComplianceCalls.standards."""
+        found: Document = self._wait(self._calls.standards())
+        return found
+
+    def report(self, standard: str, first: date | str, last: date | str, **options: Any) -> Document:
+        """See ComplianceCalls.report."""
+        found: Document = self._wait(self._calls.report(standard, first, last, **options))
+        return found
+
+    def files(self, standard: str, first: date | str, last: date | str, **options: Any) -> Mapping[str, str]:
+        """See ComplianceCalls.files."""
+        found: Mapping[str, str] = self._wait(self._calls.files(standard, first, last, **options))
+        return found
+
+    def review(self) -> Document:
+        """See ComplianceCalls.review."""
+        found: Document = self._wait(self._calls.review())
+        return found
+
+    def answer_review(self, *, keep: Iterable[str] = (), take_away: Iterable[str] = ()) -> None:
+        """See ComplianceCalls.answer_review."""
+        self._wait(self._calls.answer_review(keep=keep, take_away=take_away))

@@ -1,0 +1,126 @@
+"""The audit log from Python: `client.audit` of a `Client` or a `SyncClient`.
+
+    async with Client("10.0.0.1:7410") as client:
+        records, more = await client.audit.list(who="ann", refused=True)
+
+A record is a mapping with `number`, `at` (milliseconds since 1970), `tenant`, `who`, `action` and what else is known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.api.audit.streams import StreamCalls, SyncStreams
+
+Record = Mapping[str, Any]
+_END: Final = None
+
+
+class AuditCalls:
+    """The calls; a part of Client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+        self.streams = StreamCalls(connection)
+
+    async def list(
+        self,
+        *,
+        who: str | None = None,
+        action: str | None = None,
+        target: str | None = None,
+        tenant: str | None = None,
+        refused: bool = False,
+        since: float | None = None,
+        until: float | None = None,
+        limit: int = 50,
+        cursor: str | None = None,
+    ) -> tuple[tuple[Record, ...], str | None]:
+        """(records, newest first; the cursor of what follows). There may be a cursor after a page with few records."""
+        query = _query_params(
+            who=who, action=action, target=target, tenant=tenant, since=since, until=until, cursor=cursor
+        )
+        query |= {"limit": str(limit)} | ({"refused": "1"} if refused else {})
+        response = await self._connection.call("GET", "/v1/audit", query=query)
+        return tuple(response["records"]), response["cursor"]
+
+    def export(
+        self, *, tenant: str | None = None, since: float | None = None, until: float | None = None
+    ) -> AsyncIterator[bytes]:
+        """Signed lines, oldest record first. Not whole unless the iterator ends without an error."""
+        query = urlencode(_query_params(tenant=tenant, since=since, until=until))
+        return self._connection.parts(f"/v1/audit:export{'?' if query else ''}{query}")
+
+    def export_history(self, execution_id: str) -> AsyncIterator[bytes]:
+        """The same of the events of an execution."""
+        return self._connection.parts(f"/v1/executions/{quote(execution_id, safe='')}/history:export")
+
+    async def status(self) -> Mapping[str, Any]:
+        """How far the log reaches: `segments`, `gone`, `outside_time`, `disk`, `archive`, `stamps`."""
+        found: Mapping[str, Any] = await self._connection.call("GET", "/v1/audit/status")
+        return found
+
+    async def prove(self, number: int) -> Mapping[str, Any]:
+        """That this record is in the log. As JSON in a file, `thaiyyal-node audit verify` checks it."""
+        found: Mapping[str, Any] = await self._connection.call("GET", f"/v1/audit/records/{number:d}/proof")
+        return found
+
+    async def seal(self) -> Mapping[str, Any]:
+        """End the open segment; its `number`, `first` and `last`."""
+        found: Mapping[str, Any] = await self._connection.call("POST", "/v1/audit:seal")
+        return found
+
+
+def _query_params(**fields: str | float | None) -> dict[str, str]:
+    return {
+        name: f"{value:.3f}" if isinstance(value, float) else str(value)
+        for name, value in fields.items()
+        if value is not None
+    }
+
+
+class SyncAudit:
+    """AuditCalls for SyncClient."""
+
+    def __init__(self, calls: AuditCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+        self.streams = SyncStreams(calls.streams, wait)
+
+    def list(self, **filters: Any) -> tuple[tuple[Record, ...], str | None]:
+        """See AuditCalls.list."""
+        found: tuple[tuple[Record, ...], str | None] = self._wait(self._calls.list(**filters))
+        return found
+
+    def export(self, **filters: Any) -> Iterator[bytes]:
+        """See AuditCalls.export."""
+        return self._iterate_blocking(self._calls.export(**filters))
+
+    def export_history(self, execution_id: str) -> Iterator[bytes]:
+        """See AuditCalls.export_history."""
+        return self._iterate_blocking(self._calls.export_history(execution_id))
+
+    def status(self) -> Mapping[str, Any]:
+        """See AuditCalls.status."""
+        found: Mapping[str, Any] = self._wait(self._calls.status())
+        return found
+
+    def prove(self, number: int) -> Mapping[str, Any]:
+        """See AuditCalls.prove."""
+        found: Mapping[str, Any] = self._wait(self._calls.prove(number))
+        return found
+
+    def seal(self) -> Mapping[str, Any]:
+        """See AuditCalls.seal."""
+        found: Mapping[str, Any] = self._wait(self._calls.seal())
+        return found
+
+    def _iterate_blocking(self, chunks: AsyncIterator[bytes]) -> Iterator[bytes]:
+        async def next_chunk() -> bytes | None:
+            return await anext(chunks, _END)
+
+        while (chunk := self._wait(next_chunk())) is not None:
+            yield chunk

@@ -1,0 +1,249 @@
+"""Dead letters from Python: `client.dead_letters` of a `Client` or a `SyncClient`.
+
+    async with Client("10.0.0.1:7410") as client:
+        for group in await client.dead_letters.groups(queue="payments"):
+            print(group.count, group.message)
+        changes = await client.dead_letters.redrive_all(fingerprint=group.fingerprint)
+
+Filters are `queue`, `workflow`, `step`, `code`, `fingerprint`, `tenant`, `kind`, `execution`, `older_than_s`,
+`newer_than_s` and `up_to`. Decisions about one letter are repeated only after an error that says that nothing happened.
+A change of many is repeated with the `up_to` of its first try, so that no letter that is made meanwhile is touched.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeVar, cast
+from urllib.parse import quote, urlencode
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.payloads import upload_if_large
+from thaiyyal.models import Execution, Write, parse_execution, parse_writes
+
+T = TypeVar("T")
+_UNSET: Final = object()
+# A change of many goes on at the node while the client waits.
+_bulk_timeout_s: Final = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class DeadLetter:
+    """A step that failed for good and waits. `raw` has everything that the node said, `inputs` what the step gets."""
+
+    id: str
+    kind: str
+    queue: str
+    execution_id: str
+    workflow_id: str
+    step: str
+    path: tuple[int, ...]
+    error: Mapping[str, Any]
+    errors: tuple[Mapping[str, Any], ...]
+    attempts: int
+    generation: int
+    time: str
+    expires_at: str | None
+    fingerprint: str
+    tenant: str = "default"
+    step_type: str = ""
+    workflow_version: int | None = None
+    input_fixed_because: str | None = None
+    value_refused_because: str | None = None
+    inputs: Mapping[str, Any] | None = None
+    item: Any = None
+    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    in_doubt: bool = False  # a write of the step, of its loop or of its child may have taken effect
+    writes: tuple[Write, ...] = ()  # only from `get`: in-doubt writes, and those that a redrive would send
+
+
+@dataclass(frozen=True, slots=True)
+class DeadLetterGroup:
+    """Dead letters whose failures are alike; `sample` is the id of the newest."""
+
+    fingerprint: str
+    count: int
+    first_at: str
+    last_at: str
+    workflow_id: str
+    step: str
+    code: str
+    message: str
+    queues: tuple[str, ...]
+    sample: str
+
+
+@dataclass(frozen=True, slots=True)
+class DeadLetterBulkResult:
+    """How many letters matched, and how many this call has changed; some of them in `sample`."""
+
+    matched: int
+    done: int
+    up_to: str
+    dry_run: bool
+    sample: tuple[DeadLetter, ...]
+
+
+class DeadLetterCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def list(
+        self, *, limit: int = 50, cursor: str | None = None, **filters: Any
+    ) -> tuple[tuple[DeadLetter, ...], str | None]:
+        """Newest first, and a cursor that continues."""
+        query = _query(filters) | {"limit": str(limit)} | ({} if cursor is None else {"cursor": cursor})
+        response = await self._connection.call("GET", "/v1/dead-letters", query=query)
+        return tuple(_parse_dead_letter(item) for item in response["dead_letters"]), response["cursor"]
+
+    async def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
+        """Letters whose failures are alike, largest group first."""
+        query = _query(filters) | {"limit": str(limit)}
+        response = await self._connection.call("GET", "/v1/dead-letters:groups", query=query)
+        return tuple(
+            DeadLetterGroup(**item | {"queues": tuple(item["queues"])}) for item in response["groups"]
+        )
+
+    async def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
+        """One; with `inputs` what its step gets. `not_found` when it waits no more."""
+        query = {"inputs": "1"} if inputs else {}
+        return _parse_dead_letter(await self._connection.call("GET", _path(letter_id), query=query))
+
+    async def redrive(self, letter_id: str, *, input: Any = _UNSET) -> Execution:
+        """Try its step again, attempts counted anew; `input` is what the step gets in place of what it had.
+
+        A write that is in doubt keeps its idempotency key, unless you edit the input: it may then take effect twice.
+        The error is `conflict` if the input cannot be edited, or if a loop could repeat its writes.
+        """
+        body = None if input is _UNSET else {"input": await upload_if_large(self._connection, input)}
+        return await self._change(letter_id, "redrive", body)
+
+    async def resolve(self, letter_id: str, value: Any) -> Execution:
+        """Take the value as the result of its step, and go on."""
+        return await self._change(
+            letter_id, "resolve", {"value": await upload_if_large(self._connection, value)}
+        )
+
+    async def purge(self, letter_id: str) -> Execution:
+        """Its step fails after all, with the error that it had."""
+        return await self._change(letter_id, "purge", None)
+
+    async def redrive_all(
+        self, *, all: bool = False, dry_run: bool = False, **filters: Any
+    ) -> DeadLetterBulkResult:
+        """All that match now; without a filter `all` must be true."""
+        return await self._change_all("redrive", filters, all=all, dry_run=dry_run)
+
+    async def purge_all(
+        self, *, all: bool = False, dry_run: bool = False, **filters: Any
+    ) -> DeadLetterBulkResult:
+        """All that match now; without a filter `all` must be true."""
+        return await self._change_all("purge", filters, all=all, dry_run=dry_run)
+
+    async def export(self, *, inputs: bool = False, **filters: Any) -> AsyncIterator[DeadLetter]:
+        """Every one that matches, newest first."""
+        query = _query(filters) | ({"inputs": "1"} if inputs else {})
+        path = "/v1/dead-letters:export" + (f"?{urlencode(query)}" if query else "")
+        rest = b""
+        async for part in self._connection.parts(path):
+            *lines, rest = (rest + part).split(b"\n")
+            for line in lines:
+                yield _parse_dead_letter(json.loads(line))
+
+    async def _change(self, letter_id: str, action: str, body: Any) -> Execution:
+        path = f"{_path(letter_id)}/{action}"
+        return parse_execution(await self._connection.call("POST", path, body=body, repeatable=False))
+
+    async def _change_all(
+        self, action: str, filters: Mapping[str, Any], *, all: bool, dry_run: bool
+    ) -> DeadLetterBulkResult:
+        body = {name: value for name, value in filters.items() if value is not None} | {"all": all}
+        path = f"/v1/dead-letters:{action}"
+        if dry_run or "up_to" not in body:
+            preview = await self._connection.call(
+                "POST", path, body=body | {"dry_run": True}, answer_s=_bulk_timeout_s
+            )
+            if dry_run:
+                return _parse_bulk_result(preview)
+            body["up_to"] = preview["up_to"]
+        return _parse_bulk_result(
+            await self._connection.call("POST", path, body=body, answer_s=_bulk_timeout_s)
+        )
+
+
+class SyncDeadLetters:
+    """`SyncClient.dead_letters`: the methods of `LetterCalls`, blocking."""
+
+    def __init__(self, calls: DeadLetterCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def list(
+        self, *, limit: int = 50, cursor: str | None = None, **filters: Any
+    ) -> tuple[tuple[DeadLetter, ...], str | None]:
+        """See LetterCalls.list."""
+        found = self._wait(self._calls.list(limit=limit, cursor=cursor, **filters))
+        return cast(tuple[tuple[DeadLetter, ...], str | None], found)
+
+    def groups(self, *, limit: int = 100, **filters: Any) -> tuple[DeadLetterGroup, ...]:
+        """See LetterCalls.groups."""
+        return cast(tuple[DeadLetterGroup, ...], self._wait(self._calls.groups(limit=limit, **filters)))
+
+    def get(self, letter_id: str, *, inputs: bool = False) -> DeadLetter:
+        """See LetterCalls.get."""
+        return cast(DeadLetter, self._wait(self._calls.get(letter_id, inputs=inputs)))
+
+    def redrive(self, letter_id: str, **options: Any) -> Execution:
+        """See LetterCalls.redrive."""
+        return cast(Execution, self._wait(self._calls.redrive(letter_id, **options)))
+
+    def resolve(self, letter_id: str, value: Any) -> Execution:
+        """See LetterCalls.resolve."""
+        return cast(Execution, self._wait(self._calls.resolve(letter_id, value)))
+
+    def purge(self, letter_id: str) -> Execution:
+        """See LetterCalls.purge."""
+        return cast(Execution, self._wait(self._calls.purge(letter_id)))
+
+    def redrive_all(self, **options: Any) -> DeadLetterBulkResult:
+        """See LetterCalls.redrive_all."""
+        return cast(DeadLetterBulkResult, self._wait(self._calls.redrive_all(**options)))
+
+    def purge_all(self, **options: Any) -> DeadLetterBulkResult:
+        """See LetterCalls.purge_all."""
+        return cast(DeadLetterBulkResult, self._wait(self._calls.purge_all(**options)))
+
+    def export(self, *, inputs: bool = False, **filters: Any) -> Iterator[DeadLetter]:
+        """See LetterCalls.export; by pages, as it is read."""
+        cursor: str | None = None
+        while True:
+            page, cursor = self.list(limit=200, cursor=cursor, **filters)
+            for letter in page:
+                yield self.get(letter.id, inputs=True) if inputs else letter
+            if cursor is None:
+                return
+
+
+def _query(filters: Mapping[str, Any]) -> dict[str, str]:
+    return {name: str(value) for name, value in filters.items() if value is not None}
+
+
+def _path(letter_id: str) -> str:
+    return f"/v1/dead-letters/{quote(letter_id, safe='')}"
+
+
+def _parse_dead_letter(item: Mapping[str, Any]) -> DeadLetter:
+    known = {name: item[name] for name in DeadLetter.__dataclass_fields__ if name in item}
+    known["path"], known["errors"] = tuple(item["path"]), tuple(item["errors"])
+    known["writes"] = parse_writes(item)
+    # Release 0.22.0 reports a doubt only through the error code.
+    known.setdefault("in_doubt", item["error"].get("code") == "outcome_unknown")
+    return DeadLetter(**known | {"raw": item})
+
+
+def _parse_bulk_result(item: Mapping[str, Any]) -> DeadLetterBulkResult:
+    sample = tuple(_parse_dead_letter(letter) for letter in item.get("sample", ()))
+    return DeadLetterBulkResult(item["matched"], item["done"], item["up_to"], item["dry_run"], sample)

@@ -1,0 +1,164 @@
+"""Holding live executions before a step: `client.breakpoints` of a `Client` or a `SyncClient`.
+
+    point = await client.breakpoints.add("order", "charge", when="input.total > 1000", for_s=600)
+    for held in (await client.breakpoints.get(point.id)).held:
+        await client.breakpoints.go_on(held.execution_id, step=held.step, path=held.path)
+    await client.breakpoints.remove(point.id)
+
+A held step is skipped by `client.skip`, and looked at by `client.at`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.payloads import upload_if_large
+from thaiyyal.api.executions.starts import new_idempotency_key
+from thaiyyal.models import Execution, parse_execution
+
+_UNSET: Final = object()
+
+
+@dataclass(frozen=True, slots=True)
+class PausedStep:
+    """A step that has not begun, and waits at a breakpoint. `path`: its round in each loop around it."""
+
+    execution_id: str
+    step: str
+    path: tuple[int, ...]
+    since: str
+
+
+@dataclass(frozen=True, slots=True)
+class Breakpoint:
+    """It holds at most `most` executions at once. `problem`: why `when` could not be evaluated, the first time that it
+    could not. `raw` has everything that the node said."""
+
+    id: str
+    workflow_id: str
+    step: str
+    when: str | None
+    most: int
+    created_at: str
+    created_by: str
+    expires_at: str
+    problem: str | None
+    held: tuple[PausedStep, ...]
+    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+
+class BreakpointCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def add(
+        self,
+        workflow_id: str,
+        step: str,
+        *,
+        when: str | None = None,
+        for_s: float | None = None,
+        most: int | None = None,
+    ) -> Breakpoint:
+        """Hold executions of this workflow before `step`, where the expression `when` holds. Unless said otherwise for
+        an hour, and 10 at once. A wrong condition is refused with its `position`."""
+        given = {"when": when, "for_s": for_s, "most": most}
+        body = {"workflow_id": workflow_id, "step": step} | {k: v for k, v in given.items() if v is not None}
+        return _parse_breakpoint(await self._connection.call("POST", "/v1/breakpoints", body=body))
+
+    async def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
+        """Those that have not ended, oldest first, each with what it holds."""
+        query = {} if workflow_id is None else {"workflow_id": workflow_id}
+        response = await self._connection.call("GET", "/v1/breakpoints", query=query)
+        return tuple(map(_parse_breakpoint, response["breakpoints"]))
+
+    async def get(self, breakpoint_id: str) -> Breakpoint:
+        """`not_found` once it has ended."""
+        return _parse_breakpoint(await self._connection.call("GET", _path(breakpoint_id)))
+
+    async def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
+        """Let it end no sooner than `for_s` from now, and no later than a day after it was added."""
+        path = f"{_path(breakpoint_id)}/extend"
+        return _parse_breakpoint(await self._connection.call("POST", path, body={"for_s": for_s}))
+
+    async def remove(self, breakpoint_id: str) -> Breakpoint:
+        """What it holds goes on, and is in `held` of the answer. `not_found` once it has ended."""
+        return _parse_breakpoint(await self._connection.call("DELETE", _path(breakpoint_id)))
+
+    async def go_on(
+        self,
+        execution_id: str,
+        *,
+        step: str | None = None,
+        path: Sequence[int] | None = None,
+        input: Any = _UNSET,
+        reason: str = "",
+        by: str = "",
+    ) -> Execution:
+        """Let a held step run: in every round that is held, or in that of `path`; without `step` all that are held.
+        `input` is what one step gets in place of what it would get. A write then gets a new idempotency key, even if it
+        is in doubt.
+
+        `conflict` where nothing is held, or the input cannot be edited; the text says why.
+        """
+        key = new_idempotency_key()
+        body: dict[str, Any] = {"reason": reason, "by": by, "key": key}
+        if step is not None:
+            body["step"] = step
+        if path is not None:
+            body["path"] = [*path]
+        if input is not _UNSET:
+            body["input"] = await upload_if_large(self._connection, input)
+        route = f"/v1/executions/{quote(execution_id, safe='')}/continue"
+        return parse_execution(await self._connection.call("POST", route, body=body, key=key))
+
+
+class SyncBreakpoints:
+    """`SyncClient.breakpoints`: the methods of `BreakpointCalls`, blocking."""
+
+    def __init__(self, calls: BreakpointCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def add(self, workflow_id: str, step: str, **options: Any) -> Breakpoint:
+        """See BreakpointCalls.add."""
+        return cast(Breakpoint, self._wait(self._calls.add(workflow_id, step, **options)))
+
+    def list(self, *, workflow_id: str | None = None) -> tuple[Breakpoint, ...]:
+        """See BreakpointCalls.list."""
+        return cast(tuple[Breakpoint, ...], self._wait(self._calls.list(workflow_id=workflow_id)))
+
+    def get(self, breakpoint_id: str) -> Breakpoint:
+        """See BreakpointCalls.get."""
+        return cast(Breakpoint, self._wait(self._calls.get(breakpoint_id)))
+
+    def extend(self, breakpoint_id: str, *, for_s: float) -> Breakpoint:
+        """See BreakpointCalls.extend."""
+        return cast(Breakpoint, self._wait(self._calls.extend(breakpoint_id, for_s=for_s)))
+
+    def remove(self, breakpoint_id: str) -> Breakpoint:
+        """See BreakpointCalls.remove."""
+        return cast(Breakpoint, self._wait(self._calls.remove(breakpoint_id)))
+
+    def go_on(self, execution_id: str, **options: Any) -> Execution:
+        """See BreakpointCalls.go_on."""
+        return cast(Execution, self._wait(self._calls.go_on(execution_id, **options)))
+
+
+def _path(breakpoint_id: str) -> str:
+    return f"/v1/breakpoints/{quote(breakpoint_id, safe='')}"
+
+
+def _parse_breakpoint(item: Mapping[str, Any]) -> Breakpoint:
+    held = tuple(
+        PausedStep(each["execution_id"], each["step"], tuple(each["path"]), each["since"])
+        for each in item["held"]
+    )
+    known = {name: item[name] for name in Breakpoint.__dataclass_fields__ if name in item}
+    return Breakpoint(**known | {"held": held, "raw": item})

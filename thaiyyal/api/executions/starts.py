@@ -1,0 +1,136 @@
+"""Starts, one by one or many together: what a start may say, and a batch to its end."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.payloads import upload_large_fields
+from thaiyyal.api.workflows.names import VersionPin
+from thaiyyal.errors import ApiError
+from thaiyyal.models import Execution, parse_execution
+
+# The limit by which clients that wait are refused where work that nobody waits for is still taken.
+WAITING_CLIENTS_LIMIT: Final = "clients_waiting_min"
+# A node takes as many in one request; a longer batch is several.
+batch_starts_max: Final = 1000
+
+Payload = Mapping[str, Any] | str | bytes
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Start:
+    """One start of a batch: what `Client.start` takes. The workflow may be given without its name."""
+
+    workflow: Payload | None = field(default=None, kw_only=False)
+    workflow_id: str | None = None
+    version: VersionPin = None
+    inputs: Mapping[str, Any] | None = None
+    priority: int | None = None
+    tags: Mapping[str, str] | None = None
+    idempotency_key: str | None = None
+
+
+def new_idempotency_key() -> str:
+    """A random key; two starts never share one."""
+    return f"py-{secrets.token_hex(16)}"
+
+
+def start_body(one: Start) -> dict[str, Any]:
+    """As the API takes it. Raises ValueError without a workflow, or with two."""
+    if (one.workflow is None) == (one.workflow_id is None):
+        raise ValueError("give either a workflow (its payload) or a workflow_id (a registered one)")
+    body: dict[str, Any] = {"idempotency_key": one.idempotency_key}
+    if one.workflow is not None:
+        body["workflow"] = parse_payload(one.workflow)
+    else:
+        body["workflow_id"] = one.workflow_id
+    for name in ("version", "inputs", "priority", "tags"):
+        value = getattr(one, name)
+        if value is not None:
+            body[name] = value
+    return body
+
+
+def parse_payload(workflow: Payload) -> Any:
+    """Parsed, if it is a text."""
+    return json.loads(workflow) if isinstance(workflow, str | bytes) else workflow
+
+
+class StartBatch:
+    """Many starts that go down together. Each has a key, so what is sent again is not started again."""
+
+    def __init__(self, connection: ClusterConnection, starts: Iterable[Start | Payload]) -> None:
+        self._connection = connection
+        given = [one if isinstance(one, Start) else Start(one) for one in starts]
+        keyed = [replace(one, idempotency_key=one.idempotency_key or new_idempotency_key()) for one in given]
+        self._bodies = list(map(start_body, keyed))
+
+    async def run(
+        self, wait_s: float, wait: Callable[[str, float], Awaitable[Execution]], *, slice_s: float
+    ) -> list[Execution | ApiError]:
+        """One answer per start. `wait` gives an execution at its end, or after so many seconds; a request waits no
+        longer than `slice_s`."""
+        until = time.monotonic() + wait_s
+        request_wait_s = min(wait_s, slice_s) if len(self._bodies) <= batch_starts_max else 0.0
+        found: list[Execution | ApiError] = []
+        files: dict[int, Any] = {}
+        for first in range(0, len(self._bodies), batch_starts_max):
+            bodies = [
+                await self._upload_large_inputs(body, files)
+                for body in self._bodies[first : first + batch_starts_max]
+            ]
+            found += await self._start(bodies, request_wait_s)
+        for position, result in enumerate(found):
+            left_s = until - time.monotonic()
+            if left_s <= 0:
+                break
+            if isinstance(result, Execution) and not result.is_terminal:
+                found[position] = replace(await wait(result.id, left_s), deduplicated=result.deduplicated)
+        return found
+
+    async def _upload_large_inputs(self, body: dict[str, Any], uploaded: dict[int, Any]) -> dict[str, Any]:
+        """Its big files are sent ahead, each once."""
+        if "inputs" not in body:
+            return body
+        return {**body, "inputs": await upload_large_fields(self._connection, body["inputs"], uploaded)}
+
+    async def _start(self, bodies: Sequence[dict[str, Any]], wait_s: float) -> list[Execution | ApiError]:
+        """What a busy cluster refuses is sent again, as for single starts."""
+        results = await self._send(bodies, wait_s)
+        budget = self._connection.patience()
+        while busy := {position: result for position, result in enumerate(results) if _is_busy(result)}:
+            refusals = [result for result in busy.values() if isinstance(result, ApiError)]
+            if wait_s and any(refusal.limit == WAITING_CLIENTS_LIMIT for refusal in refusals):
+                wait_s = 0.0  # they are started all the same, and waited for then
+            elif not await budget.rest(max(refusal.retry_after_s or 0.0 for refusal in refusals)):
+                break
+            again = await self._send([bodies[position] for position in busy], wait_s)
+            for position, result in zip(busy, again, strict=True):
+                results[position] = result
+        return results
+
+    async def _send(self, bodies: Sequence[dict[str, Any]], wait_s: float) -> list[Execution | ApiError]:
+        body = {"executions": bodies, "wait_s": wait_s}
+        try:
+            result = await self._connection.call("POST", "/v1/executions:batch", body=body, answer_s=wait_s)
+        except ApiError as error:
+            if error.status != 413 or len(bodies) == 1:
+                raise
+            half = len(bodies) // 2
+            return [*await self._send(bodies[:half], wait_s), *await self._send(bodies[half:], wait_s)]
+        return [
+            ApiError(item["problem"]["status"], item["problem"])
+            if "problem" in item
+            else parse_execution(item)
+            for item in result["executions"]
+        ]
+
+
+def _is_busy(result: Execution | ApiError) -> bool:
+    return isinstance(result, ApiError) and result.status in (429, 503)

@@ -1,0 +1,51 @@
+"""Lines that steps print and log, as the client gives them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+
+@dataclass(frozen=True, slots=True)
+class StepLine:
+    """One line. `stream` is `log` for what came through `ctx.log` or Python's `logging`, with its `fields`."""
+
+    id: str
+    time: str
+    step: str
+    attempt: int
+    stream: Literal["stdout", "stderr", "log"]
+    text: str
+    node: str
+    path: tuple[int, ...] = ()
+    fields: Mapping[str, Any] = field(default_factory=dict)
+
+
+def parse_step_line(item: Mapping[str, Any]) -> StepLine:
+    """Of an answer; fields of a newer server are left out."""
+    known = {name: value for name, value in item.items() if name in StepLine.__dataclass_fields__}
+    return StepLine(**{**known, "path": tuple(item.get("path", ()))})
+
+
+@dataclass(frozen=True, slots=True)
+class MissingLogs:
+    """A reason why lines may be missing. `reason` is a stable code, and `message` explains it."""
+
+    reason: str
+    message: str
+
+
+class StepLines(tuple[StepLine, ...]):
+    """A tuple of lines. Its attribute `missing` lists the reasons why it may be incomplete."""
+
+    missing: tuple[MissingLogs, ...] = ()
+
+
+def parse_step_lines(response: Mapping[str, Any]) -> StepLines:
+    """Convert a response of the API. Earlier releases do not report missing lines."""
+    lines = StepLines(map(parse_step_line, response["lines"]))
+    lines.missing = tuple(
+        MissingLogs(item["reason"], item["message"]) for item in response.get("missing", ())
+    )
+    return lines

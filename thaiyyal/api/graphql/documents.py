@@ -1,0 +1,90 @@
+"""What a client has to know of a GraphQL document before it sends it. Whether it is right is for the node to say."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any, Final
+
+_KINDS: Final = ("query", "mutation", "subscription")
+_BRACKETS: Final = frozenset("()[]{}")
+_TOKEN: Final = re.compile(
+    r'"""(?:\\"""|.)*?(?:"""|\Z)|"(?:\\.|[^"\\\n])*"?|#[^\n\r]*|\.\.\.|[\w.+-]+|[^\s,\ufeff]', re.DOTALL
+)
+_wait_s_max: Final = 300.0
+"""A node lets no field wait longer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """`kind`: query, mutation or subscription. `tokens`: from its first word to its last brace, without strings."""
+
+    kind: str
+    name: str | None
+    tokens: tuple[str, ...]
+
+    @property
+    def root_fields(self) -> tuple[str, ...]:
+        """By their names in the schema; `...` where a fragment stands for some."""
+        roots = [
+            token
+            for token, enclosing in _with_enclosing_brackets(self.tokens)
+            if enclosing == "{" and token not in _BRACKETS
+        ]
+        return tuple(
+            token
+            for before, token, after in zip(["", *roots], roots, [*roots[1:], ""], strict=False)
+            if token not in ("@", ":") and before != "@" and after != ":"
+        )
+
+    @property
+    def text_variables(self) -> frozenset[str]:
+        """Names of the variables that are declared as String or ID."""
+        return frozenset(re.findall(r"\$ (\w+) : (?:String|ID) ", " ".join(self.tokens)))
+
+    def waits_s(self, variables: Mapping[str, Any]) -> float:
+        """How long its fields may wait in all, by their arguments `waitS`."""
+        text = " ".join(self.tokens)
+        defaults = dict(re.findall(r"\$ (\w+) : \w+ (?:! )?= (\S+)", text))
+        return sum(
+            clamp_wait_s(variables.get(value, defaults.get(value)) if is_variable else value)
+            for is_variable, value in re.findall(r"(?<!\$) waitS : (\$ )?(\S+)", text)
+        )
+
+
+def find_operation(document: str, name: str | None = None) -> Operation | None:
+    """The one that a node would run: that of this name, or the only one. None where there is no such one."""
+    found = [operation for operation in _operations(document) if name in (None, operation.name)]
+    return found[0] if len(found) == 1 else None
+
+
+def clamp_wait_s(value: Any) -> float:
+    """What a node makes of a `waitS`; 0 for what it refuses."""
+    try:
+        return min(max(0.0, float(value)), _wait_s_max)
+    except (TypeError, ValueError, OverflowError):
+        return 0.0
+
+
+def _operations(document: str) -> Iterator[Operation]:
+    tokens = tuple(token for token in _TOKEN.findall(document) if token[0] not in '"#')
+    ends = [index + 1 for index, found in enumerate(_with_enclosing_brackets(tokens)) if found == ("}", "")]
+    for start, end in pairwise([0, *ends]):
+        own = tokens[start:end]
+        if own[0] == "{":
+            yield Operation("query", None, own)
+        elif own[0] in _KINDS:
+            yield Operation(own[0], own[1] if own[1].isidentifier() else None, own)
+
+
+def _with_enclosing_brackets(tokens: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    """Each token with the outermost two brackets that are open around it; a bracket is outside of itself."""
+    opened: list[str] = []
+    for token in tokens:
+        if token in (")", "]", "}"):
+            del opened[-1:]
+        yield token, "".join(opened[:2])
+        if token in ("(", "[", "{"):
+            opened.append(token)

@@ -1,0 +1,176 @@
+"""How steps and triggers reach databases, queues and services: `client.connections`.
+
+await client.connections.set("shop", {"host": "db.example.com", "password": password}, type="postgres")
+assert (await client.connections.test("shop")).ok
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from dataclasses import fields as fields_of
+from typing import Any, Final, TypeVar, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+
+T = TypeVar("T")
+_TEST_TIMEOUT_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class StoredConnection:
+    """`secrets`: names of the secret fields that are set. `source`: "file" for a named client of some node."""
+
+    name: str
+    type: str
+    source: str
+    fields: Mapping[str, Any]
+    secrets: Sequence[str]
+    allowed: Sequence[str]
+    created_at: str | None
+    changed_at: str | None
+    used_by: Mapping[str, Any]
+    last_error: Mapping[str, Any] | None
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionType:
+    """`schema`: of its fields. `package`: None for `http`."""
+
+    name: str
+    package: str | None
+    version: str | None
+    does: str
+    schema: Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeTestResult:
+    """`field`: to be corrected. `allow`: what an admin would have to."""
+
+    node: str
+    ok: bool
+    text: str
+    ms: int
+    code: str | None
+    field: str | None
+    allow: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectionTest:
+    """`ok`: on every node that runs steps, and there is one."""
+
+    ok: bool
+    nodes: tuple[NodeTestResult, ...]
+
+
+class ConnectionCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._call = connection.call
+
+    async def types(self) -> tuple[ConnectionType, ...]:
+        """`http`, and those of the cluster's packages."""
+        return tuple(
+            _parse_dataclass(ConnectionType, each)
+            for each in (await self._call("GET", "/v1/connection-types"))["items"]
+        )
+
+    async def list(self, *, type: str | None = None) -> tuple[StoredConnection, ...]:
+        """All of the tenant, by name."""
+        found: tuple[StoredConnection, ...] = ()
+        query = {"limit": "500"} | ({"type": type} if type else {})
+        while True:
+            page = await self._call("GET", "/v1/connections", query=query)
+            found += tuple(_parse_dataclass(StoredConnection, each) for each in page["items"])
+            if page["cursor"] is None:
+                return found
+            query["cursor"] = page["cursor"]
+
+    async def get(self, name: str) -> StoredConnection:
+        """`not_found` without one."""
+        return _parse_dataclass(StoredConnection, await self._call("GET", _path(name)))
+
+    async def set(
+        self, name: str, fields: Mapping[str, Any], *, type: str | None = None, only_new: bool = False
+    ) -> StoredConnection:
+        """A new one needs its `type`. Fields that are left out stay, and None takes one away."""
+        body = {"type": type, "fields": dict(fields), "only_new": only_new}
+        return _parse_dataclass(
+            StoredConnection, await self._call("PUT", _path(name), body=body, repeatable=not only_new)
+        )
+
+    async def test(
+        self, name: str, fields: Mapping[str, Any] | None = None, *, type: str | None = None
+    ) -> ConnectionTest:
+        """From each node. With `fields` as it would be after `set`; nothing is kept."""
+        body = {"type": type, "fields": dict(fields or {})}
+        found = await self._call("POST", f"{_path(name)}/test", body=body, answer_s=_TEST_TIMEOUT_S)
+        return ConnectionTest(
+            found["ok"], tuple(_parse_dataclass(NodeTestResult, each) for each in found["nodes"])
+        )
+
+    async def allow(self, name: str, *places: str, remove: Sequence[str] = ()) -> StoredConnection:
+        """Let it reach each private `HOST:PORT` or folder, and those of `remove` no longer."""
+        body = {"add": [*places], "remove": [*remove]}
+        return _parse_dataclass(
+            StoredConnection, await self._call("POST", f"{_path(name)}/allowed", body=body)
+        )
+
+    async def remove(self, name: str, *, force: bool = False) -> None:
+        """`conflict` while a workflow or schedule uses it, unless by `force`."""
+        await self._call("DELETE", _path(name), query={"force": "true"} if force else {})
+
+
+class SyncConnections:
+    """`SyncClient.connections`: the methods of `ConnectionCalls`, blocking."""
+
+    def __init__(self, calls: ConnectionCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._run_blocking = wait
+
+    def _wait(self, work: Coroutine[Any, Any, T]) -> T:
+        return cast(T, self._run_blocking(work))
+
+    def types(self) -> tuple[ConnectionType, ...]:
+        """See ConnectionCalls.types."""
+        return self._wait(self._calls.types())
+
+    def list(self, *, type: str | None = None) -> tuple[StoredConnection, ...]:
+        """See ConnectionCalls.list."""
+        return self._wait(self._calls.list(type=type))
+
+    def get(self, name: str) -> StoredConnection:
+        """See ConnectionCalls.get."""
+        return self._wait(self._calls.get(name))
+
+    def set(
+        self, name: str, fields: Mapping[str, Any], *, type: str | None = None, only_new: bool = False
+    ) -> StoredConnection:
+        """See ConnectionCalls.set."""
+        return self._wait(self._calls.set(name, fields, type=type, only_new=only_new))
+
+    def test(
+        self, name: str, fields: Mapping[str, Any] | None = None, *, type: str | None = None
+    ) -> ConnectionTest:
+        """See ConnectionCalls.test."""
+        return self._wait(self._calls.test(name, fields, type=type))
+
+    def allow(self, name: str, *places: str, remove: Sequence[str] = ()) -> StoredConnection:
+        """See ConnectionCalls.allow."""
+        return self._wait(self._calls.allow(name, *places, remove=remove))
+
+    def remove(self, name: str, *, force: bool = False) -> None:
+        """See ConnectionCalls.remove."""
+        self._wait(self._calls.remove(name, force=force))
+
+
+def _path(name: str) -> str:
+    return f"/v1/connections/{quote(name, safe='')}"
+
+
+def _parse_dataclass(kind: type[T], found: Mapping[str, Any]) -> T:
+    return kind(**{each.name: found[each.name] for each in fields_of(cast(Any, kind))})

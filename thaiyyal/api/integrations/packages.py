@@ -1,0 +1,153 @@
+"""Step packages of the cluster: `client.packages`.
+
+package = await client.packages.add(Path("wheels").glob("*.whl"))    # its own, and those of its libraries
+print(package.pin, package.steps, package.lacking)
+
+Finding the libraries on an index is the work of the command, `thaiyyal-node packages add`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import time
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.files import File
+
+_RESPONSE_TIMEOUT_S: Final = 900.0  # a node unpacks and tries a package before it answers
+
+Wheels = Iterable[Path | str] | Mapping[Path, Sequence[str]]
+"""Files; or each with the names of the machines that it was resolved for."""
+
+
+@dataclass(frozen=True, slots=True)
+class PackageOnNode:
+    """`state`: ready, unpacking, lacking (`reason` says why), down."""
+
+    node: str
+    state: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Package:
+    """One version; `pin` is `name==version`. Lists leave out what follows `nodes`."""
+
+    pin: str
+    name: str
+    version: str
+    newest: bool
+    summary: str
+    added_at: str
+    added_by: str
+    bytes: int
+    steps: Sequence[str]
+    connections: Sequence[str]
+    triggers: Sequence[str]
+    nodes: tuple[PackageOnNode, ...]
+    described: Mapping[str, Any] | None = None
+    versions: Sequence[str] | None = None
+    wheels: Sequence[Mapping[str, Any]] | None = None
+    needed_by: Sequence[Mapping[str, str]] | None = None
+    needed_total: int | None = None
+    lock: str | None = None
+
+    @property
+    def lacking(self) -> dict[str, str]:
+        """The nodes that are up and do not have it, each with why."""
+        return {each.node: each.reason for each in self.nodes if each.state in ("unpacking", "lacking")}
+
+
+class PackageCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def add(
+        self, wheels: Wheels, *, name: str | None = None, partial: bool = False, wait_s: float = 300.0
+    ) -> Package:
+        """Returns when no node unpacks it any more, or after `wait_s` of that. `name`: where several wheels have
+        steps. `partial`: also if some members have no build. Raises OSError, too."""
+        uploaded = []
+        for wheel in wheels:
+            content = File(await asyncio.to_thread(Path(wheel).read_bytes), "application/zip")
+            path = f"/v1/wheels/{quote(Path(wheel).name, safe='')}"
+            stored = await self._connection.call("PUT", path, body=content, answer_s=_RESPONSE_TIMEOUT_S)
+            machines = [*wheels[wheel]] if isinstance(wheels, Mapping) else []  # type: ignore[index]
+            uploaded.append({**stored, "sha256": hashlib.sha256(content).hexdigest(), "machines": machines})
+        body = {"wheels": uploaded, "name": name, "partial": partial}
+        package = _parse_package(
+            await self._connection.call("POST", "/v1/packages", body=body, answer_s=_RESPONSE_TIMEOUT_S)
+        )
+        deadline, pause_s = time.monotonic() + wait_s, 0.02
+        while any(each.state == "unpacking" for each in package.nodes) and time.monotonic() < deadline:
+            await asyncio.sleep(pause_s)
+            package, pause_s = await self.get(package.pin), min(1.5 * pause_s, 1.0)
+        return package
+
+    async def list(self) -> tuple[Package, ...]:
+        """In order of names, the newest version first."""
+        return tuple(map(_parse_package, (await self._connection.call("GET", "/v1/packages"))["packages"]))
+
+    async def get(self, name: str) -> Package:
+        """By its pin, or the newest version of a name. `not_found` without one."""
+        return _parse_package(await self._connection.call("GET", _path(name)))
+
+    async def remove(self, name: str, *, drop_versions: bool = False) -> None:
+        """By its pin, or the only version of a name. `conflict` while something needs it. `drop_versions`: the old
+        versions of workflows that have it go too."""
+        path = _path(name) + ("?drop_versions=1" if drop_versions else "")
+        await self._connection.call("DELETE", path, repeatable=False)
+
+    async def machines(self) -> Mapping[str, Any]:
+        """The Pythons and processors among the members, as `GET /v1/machines` has them."""
+        return cast(Mapping[str, Any], await self._connection.call("GET", "/v1/machines", answer_s=30.0))
+
+
+class SyncPackages:
+    """`SyncClient.packages`: the methods of `PackageCalls`, blocking."""
+
+    def __init__(self, calls: PackageCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def add(
+        self, wheels: Wheels, *, name: str | None = None, partial: bool = False, wait_s: float = 300.0
+    ) -> Package:
+        """See PackageCalls.add."""
+        return cast(Package, self._wait(self._calls.add(wheels, name=name, partial=partial, wait_s=wait_s)))
+
+    def list(self) -> tuple[Package, ...]:
+        """See PackageCalls.list."""
+        return cast(tuple[Package, ...], self._wait(self._calls.list()))
+
+    def get(self, name: str) -> Package:
+        """See PackageCalls.get."""
+        return cast(Package, self._wait(self._calls.get(name)))
+
+    def remove(self, name: str, *, drop_versions: bool = False) -> None:
+        """See PackageCalls.remove."""
+        self._wait(self._calls.remove(name, drop_versions=drop_versions))
+
+    def machines(self) -> Mapping[str, Any]:
+        """See PackageCalls.machines."""
+        return cast(Mapping[str, Any], self._wait(self._calls.machines()))
+
+
+def _path(name: str) -> str:
+    return f"/v1/packages/{quote(name, safe='=')}"
+
+
+def _parse_package(response: Mapping[str, Any]) -> Package:
+    known = {each.name: response[each.name] for each in fields(Package) if each.name in response}
+    known["nodes"] = tuple(
+        PackageOnNode(each["node"], each["state"], each["reason"]) for each in response["nodes"]
+    )
+    return Package(**known)

@@ -1,0 +1,275 @@
+"""How long marked data is kept: classes, holds and erasures, `client.erasure`.
+
+asked = await client.erasure.erase("ann@example.org", why="request of 3 March", now=True)
+receipt = (await client.erasure.wait(asked.id, timeout_s=60)).receipt
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass, fields
+from functools import wraps
+from typing import Any, Final, ParamSpec, TypeVar, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_SCAN_TIMEOUT_S: Final = 120.0
+"""For an answer that millions of rows are read for."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataClass:
+    """`keep_s`: after the end of an execution; None: as long as the history. `may_read`: the caller sees its values."""
+
+    name: str
+    about: str
+    keep_s: float | None
+    needs_reason: bool
+    built_in: bool
+    may_read: bool
+
+
+@dataclass(frozen=True, slots=True)
+class LegalHold:
+    """`kind`: subject, workflow or execution. The cluster does not know the name of a subject."""
+
+    name: str
+    kind: str
+    workflow: str | None
+    execution: str | None
+    why: str
+    by: str
+    at: str
+
+
+@dataclass(frozen=True, slots=True)
+class ErasureCounts:
+    """Executions, items of loops and kept values; `shared` of them are about other people too. `hosts`: where marked
+    values were sent."""
+
+    executions: int
+    items: int
+    values: int
+    shared: int
+    classes: Sequence[str]
+    hosts: Sequence[str]
+    more_hosts: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ErasurePreview:
+    """What an erasure would do. `shared`: the first hundred, each with `execution` and `workflow_id`, or `key`."""
+
+    found: ErasureCounts
+    live: int
+    held: int
+    holds: Sequence[str]
+    shared: Sequence[Mapping[str, str | None]]
+    fingerprint: str
+
+
+@dataclass(frozen=True, slots=True)
+class ErasureBlocker:
+    """`kind`: holds, executions, shared, scrub, voters, disk or away. `names`: of holds, or of nodes."""
+
+    kind: str
+    text: str
+    names: Sequence[str]
+    until: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Erasure:
+    """`status`: erasing, waiting, held, scrubbing, done or withdrawn. `receipt`: once it is done; None in lists."""
+
+    id: str
+    status: str
+    why: str
+    by: str
+    now: bool
+    shared: bool
+    asked_at: str
+    erased_at: str | None
+    ended_at: str | None
+    erased: ErasureCounts
+    terminated: int
+    waits_for: tuple[ErasureBlocker, ...]
+    overdue: bool
+    may_withdraw: bool
+    receipt: Mapping[str, Any] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Scrub:
+    """The last scrub of the voters' disks."""
+
+    number: int
+    begun_at: str | None
+    next_at: str | None
+    waits_for: tuple[ErasureBlocker, ...]
+
+
+class ErasureCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._call = connection.call
+
+    async def classes(self) -> tuple[DataClass, ...]:
+        """By name, with the built-in ones."""
+        return tuple(
+            _parse_dataclass(DataClass, each)
+            for each in (await self._call("GET", "/v1/data/classes"))["items"]
+        )
+
+    async def put_class(
+        self, name: str, *, keep_s: float | None = None, needs_reason: bool = False, about: str = ""
+    ) -> DataClass:
+        """Make a class, or replace all that is said of it. What is older than `keep_s` goes for good."""
+        body = {"keep_s": keep_s, "needs_reason": needs_reason, "about": about}
+        return _parse_dataclass(DataClass, await self._call("PUT", _path("classes", name), body=body))
+
+    async def would_expire(self, name: str, *, keep_s: float | None) -> tuple[int, int]:
+        """(executions, kept values) that would lose the class at once if it were kept so long."""
+        body = {"keep_s": keep_s, "dry_run": True}
+        expiring = (await self._call("PUT", _path("classes", name), body=body, answer_s=_SCAN_TIMEOUT_S))[
+            "goes"
+        ]
+        return expiring["executions"], expiring["values"]
+
+    async def delete_class(self, name: str) -> None:
+        """`conflict` while a registered workflow uses it."""
+        await self._call("DELETE", _path("classes", name))
+
+    async def holds(
+        self, *, limit: int = 100, cursor: str | None = None
+    ) -> tuple[tuple[LegalHold, ...], str | None]:
+        """By name, and the cursor of the next page."""
+        page = await self._call("GET", "/v1/data/holds", query=_page_query(limit, cursor))
+        return tuple(_parse_dataclass(LegalHold, each) for each in page["items"]), page["cursor"]
+
+    async def hold(
+        self,
+        name: str,
+        *,
+        why: str,
+        subject: str | None = None,
+        workflow: str | None = None,
+        execution: str | None = None,
+    ) -> LegalHold:
+        """For one of the three. `name` and `why` are kept, so they must not contain the subject."""
+        body = {"why": why, "subject": subject, "workflow": workflow, "execution": execution}
+        return _parse_dataclass(LegalHold, await self._call("PUT", _path("holds", name), body=body))
+
+    async def release(self, name: str) -> None:
+        """End a hold: what only it has kept goes for good."""
+        await self._call("DELETE", _path("holds", name))
+
+    async def preview(self, subject: str) -> ErasurePreview:
+        """What `erase` would do."""
+        body = {"subject": subject, "dry_run": True}
+        response = await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
+        return _parse_dataclass(
+            ErasurePreview, response, found=_parse_dataclass(ErasureCounts, response["found"])
+        )
+
+    async def erase(self, subject: str, *, why: str, now: bool = False, shared: bool = False) -> Erasure:
+        """It goes on in the cluster. `now`: terminate live executions, and scrub the disks at once. Without `shared` it
+        is refused as `data_shared` where other people's data would go along."""
+        body = {"subject": subject, "why": why, "now": now, "shared": shared}
+        return _parse_erasure(
+            await self._call("POST", "/v1/data/erasures", body=body, answer_s=_SCAN_TIMEOUT_S)
+        )
+
+    async def get(self, erasure_id: str) -> Erasure:
+        """With its receipt, once it is done."""
+        return _parse_erasure(await self._call("GET", _path("erasures", erasure_id)))
+
+    async def wait(self, erasure_id: str, *, timeout_s: float | None = None) -> Erasure:
+        """Until it is done or withdrawn. Raises TimeoutError, which says what it waits for."""
+        started = time.monotonic()
+        while (erasure := await self.get(erasure_id)).ended_at is None:
+            waited_s = time.monotonic() - started
+            if timeout_s is not None and waited_s >= timeout_s:
+                waits = "".join(f"; it waits for {each.text}" for each in erasure.waits_for)
+                raise TimeoutError(f"{erasure.id} is {erasure.status} after {timeout_s:g} s{waits}")
+            await asyncio.sleep(min(0.1 + waited_s / 20, 10.0))
+        return erasure
+
+    async def list(
+        self, *, only_open: bool = False, limit: int = 100, cursor: str | None = None
+    ) -> tuple[tuple[Erasure, ...], str | None]:
+        """Newest first, and the cursor of the next page."""
+        query = _page_query(limit, cursor) | ({"open": "1"} if only_open else {})
+        page = await self._call("GET", "/v1/data/erasures", query=query)
+        return tuple(map(_parse_erasure, page["items"])), page["cursor"]
+
+    async def withdraw(self, erasure_id: str) -> Erasure:
+        """`conflict` once it has erased or terminated something."""
+        return _parse_erasure(await self._call("POST", f"{_path('erasures', erasure_id)}/withdraw"))
+
+    async def scrub(self) -> Scrub:
+        """Have every voter take what was erased or replaced off its disk. It goes on in the cluster."""
+        response = await self._call("POST", "/v1/data:scrub")
+        return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
+
+    async def last_scrub(self) -> Scrub:
+        """And whom it waits for."""
+        response = await self._call("GET", "/v1/data:scrub")
+        return _parse_dataclass(Scrub, response, waits_for=_parse_blockers(response))
+
+
+class SyncErasure:
+    """`SyncClient.erasure`: the methods of `ErasureCalls`, blocking."""
+
+    def __init__(self, calls: ErasureCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        def blocking(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
+            return wraps(method)(lambda *given, **named: wait(method(*given, **named)))
+
+        self.classes = blocking(calls.classes)
+        self.put_class = blocking(calls.put_class)
+        self.would_expire = blocking(calls.would_expire)
+        self.delete_class = blocking(calls.delete_class)
+        self.holds = blocking(calls.holds)
+        self.hold = blocking(calls.hold)
+        self.release = blocking(calls.release)
+        self.preview = blocking(calls.preview)
+        self.erase = blocking(calls.erase)
+        self.get = blocking(calls.get)
+        self.wait = blocking(calls.wait)
+        self.list = blocking(calls.list)
+        self.withdraw = blocking(calls.withdraw)
+        self.scrub = blocking(calls.scrub)
+        self.last_scrub = blocking(calls.last_scrub)
+
+
+def _path(kind: str, name: str) -> str:
+    return f"/v1/data/{kind}/{quote(name, safe='')}"
+
+
+def _page_query(limit: int, cursor: str | None) -> dict[str, str]:
+    return {"limit": str(limit)} | ({"cursor": cursor} if cursor else {})
+
+
+def _parse_dataclass(kind: type[T], response: Mapping[str, Any], **nested: Any) -> T:
+    """Fields that a newer node adds are left out."""
+    return kind(**{field.name: response.get(field.name) for field in fields(cast(Any, kind))} | nested)
+
+
+def _parse_blockers(response: Mapping[str, Any]) -> tuple[ErasureBlocker, ...]:
+    return tuple(_parse_dataclass(ErasureBlocker, each) for each in response["waits_for"])
+
+
+def _parse_erasure(response: Mapping[str, Any]) -> Erasure:
+    return _parse_dataclass(
+        Erasure,
+        response,
+        erased=_parse_dataclass(ErasureCounts, response["erased"]),
+        waits_for=_parse_blockers(response),
+    )

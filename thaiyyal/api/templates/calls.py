@@ -1,0 +1,216 @@
+"""Ready workflows: `client.templates`. A template is `NAME`, or `CATALOGUE/NAME`. Answers are those of the HTTP API.
+
+assert (await client.templates.trial("orders-to-sheet"))["passed"]
+await client.templates.use("orders-to-sheet", workflow_id="nightly-orders", answers={"database": "shop"})
+await client.templates.update("nightly-orders", choices={"*": "mine"})
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from typing import Any, Final, Literal, TypedDict, Unpack, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal._transport.pending import FIRST_WAIT_S
+from thaiyyal.models import TERMINAL
+
+JsonObject = Mapping[str, Any]
+
+_ANY_CATALOGUE: Final = "-"
+_WAIT_S: Final = 30.0
+_RESPONSE_TIMEOUT_S: Final = 60.0  # a node may have to start a process, and run samples
+
+
+class TemplateFilters(TypedDict, total=False):
+    """`ready`: only what the tenant's connections and the cluster's packages allow."""
+
+    system: str | None
+    tag: str | None
+    catalogue: str | None
+    ready: bool
+    limit: int
+    cursor: str | None
+
+
+class TemplateUseOptions(TypedDict, total=False):
+    """`dry_run`: only tell. `hash`: only while the template has it. `if_version`: only in the place of this version of
+    the workflow; `use` without it makes only a new one."""
+
+    answers: Mapping[str, Any]
+    dry_run: bool
+    hash: str
+    if_version: int
+    despite_lacks: bool
+    hold: bool
+    reason: str
+
+
+class TemplateUpdateOptions(TemplateUseOptions, total=False):
+    """`choices`: by the keys of conflicts, `*` for all others. `results`: what steps of one's own give in samples.
+    `force`: also where callers break."""
+
+    choices: Mapping[str, Literal["mine", "template"]]
+    results: Mapping[str, Any]
+    despite_samples: bool
+    force: bool
+
+
+class TemplateCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def search(self, words: str = "", **filters: Unpack[TemplateFilters]) -> JsonObject:
+        """A page of cards, the best first."""
+        query = {name: str(int(each) if each is True else each) for name, each in filters.items() if each}
+        return await self._call("GET", "/v1/templates", query=query | ({"q": words} if words else {}))
+
+    async def get(self, template: str) -> JsonObject:
+        """With its workflow, README, parameters and samples."""
+        return await self._call("GET", _path(template))
+
+    async def trial(
+        self,
+        template: str,
+        *,
+        sample: str | None = None,
+        answers: Mapping[str, Any] | None = None,
+        asks_others: bool = True,
+    ) -> JsonObject:
+        """To its end, on one sample; without its name on the first. Nothing is sent anywhere. Without
+        `asks_others` it is `forbidden` where others would have to agree."""
+        body = {
+            "sample": sample,
+            "answers": dict(answers or {}),
+            "wait_s": FIRST_WAIT_S,
+            "asks_others": asks_others,
+        }
+        found = await self._call(
+            "POST", f"{_path(template)}/try", body=body, answer_s=_RESPONSE_TIMEOUT_S + _WAIT_S
+        )
+        while found["status"] not in TERMINAL:
+            path, query = f"/v1/trials/{found['id']}/verdict", {"wait_s": f"{_WAIT_S:g}"}
+            found = {**found, **await self._call("GET", path, query=query, answer_s=_WAIT_S)}
+        return found
+
+    async def use(
+        self, template: str, *, workflow_id: str | None = None, **how: Unpack[TemplateUseOptions]
+    ) -> JsonObject:
+        """Register a workflow that is made from it. After others have agreed, the answer has `registered` alone."""
+        return await self._register(f"{_path(template)}/use", {"id": workflow_id, **how})
+
+    async def update(self, workflow_id: str, **how: Unpack[TemplateUpdateOptions]) -> JsonObject:
+        """Merge what its template has changed into a new version. `conflict` while a choice is open or a sample fails.
+        After others have agreed, the answer has `registered` alone."""
+        return await self._register(f"/v1/workflows/{quote(workflow_id, safe='')}/template/update", how)
+
+    async def origin(self, workflow_id: str) -> JsonObject:
+        """What it is made from, and the `state` of that. `not_found` if it is made from none."""
+        return await self._call("GET", f"/v1/workflows/{quote(workflow_id, safe='')}/template")
+
+    async def origins(self) -> Sequence[JsonObject]:
+        """The same of every workflow that is made from one."""
+        found: list[JsonObject] = []
+        query = {"limit": "500"}
+        while True:
+            page = await self._call("GET", "/v1/workflows:from-templates", query=query)
+            found += page["items"]
+            if page["cursor"] is None:
+                return found
+            query["cursor"] = page["cursor"]
+
+    async def sample_from(self, execution_id: str) -> JsonObject:
+        """A `sample` with what an execution that has ended was given. What is marked is `withheld`, for everybody."""
+        path = f"/v1/executions/{quote(execution_id, safe='')}/sample"
+        return await self._call("GET", path, answer_s=_RESPONSE_TIMEOUT_S)
+
+    async def find_secrets(self, texts: Sequence[str]) -> JsonObject:
+        """Where the texts have secrets and passwords of connections that the caller may set: `found`, `passed_over`."""
+        return await self._call(
+            "POST", "/v1/secrets:find", body={"texts": list(texts)}, answer_s=_RESPONSE_TIMEOUT_S
+        )
+
+    async def package_files(self, catalogue: str) -> Sequence[JsonObject]:
+        """The wheels and locks of a catalogue: `file`, `sha256`, `bytes`."""
+        found = await self._call("GET", f"/v1/catalogues/{quote(catalogue, safe='')}")
+        return cast(Sequence[JsonObject], found["packages"])
+
+    def package_file(self, catalogue: str, file: str) -> AsyncIterator[bytes]:
+        """One of them, part by part."""
+        return self._connection.parts(
+            f"/v1/catalogues/{quote(catalogue, safe='')}/packages/{quote(file, safe='')}"
+        )
+
+    async def _register(self, path: str, body: JsonObject) -> JsonObject:
+        found = await self._call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
+        return found if "registered" in found else {"registered": found}
+
+    async def _call(self, method: str, path: str, **options: Any) -> JsonObject:
+        return cast(JsonObject, await self._connection.call(method, path, **options))
+
+
+class SyncTemplates:
+    """`SyncClient.templates`: the methods of `TemplateCalls`, blocking."""
+
+    def __init__(self, calls: TemplateCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def search(self, words: str = "", **filters: Unpack[TemplateFilters]) -> JsonObject:
+        """See TemplateCalls.search."""
+        return cast(JsonObject, self._wait(self._calls.search(words, **filters)))
+
+    def get(self, template: str) -> JsonObject:
+        """See TemplateCalls.get."""
+        return cast(JsonObject, self._wait(self._calls.get(template)))
+
+    def trial(
+        self,
+        template: str,
+        *,
+        sample: str | None = None,
+        answers: Mapping[str, Any] | None = None,
+        asks_others: bool = True,
+    ) -> JsonObject:
+        """See TemplateCalls.trial."""
+        return cast(
+            JsonObject,
+            self._wait(self._calls.trial(template, sample=sample, answers=answers, asks_others=asks_others)),
+        )
+
+    def use(
+        self, template: str, *, workflow_id: str | None = None, **how: Unpack[TemplateUseOptions]
+    ) -> JsonObject:
+        """See TemplateCalls.use."""
+        return cast(JsonObject, self._wait(self._calls.use(template, workflow_id=workflow_id, **how)))
+
+    def update(self, workflow_id: str, **how: Unpack[TemplateUpdateOptions]) -> JsonObject:
+        """See TemplateCalls.update."""
+        return cast(JsonObject, self._wait(self._calls.update(workflow_id, **how)))
+
+    def sample_from(self, execution_id: str) -> JsonObject:
+        """See TemplateCalls.sample_from."""
+        return cast(JsonObject, self._wait(self._calls.sample_from(execution_id)))
+
+    def find_secrets(self, texts: Sequence[str]) -> JsonObject:
+        """See TemplateCalls.find_secrets."""
+        return cast(JsonObject, self._wait(self._calls.find_secrets(texts)))
+
+    def origin(self, workflow_id: str) -> JsonObject:
+        """See TemplateCalls.origin."""
+        return cast(JsonObject, self._wait(self._calls.origin(workflow_id)))
+
+    def origins(self) -> Sequence[JsonObject]:
+        """See TemplateCalls.origins."""
+        return cast(Sequence[JsonObject], self._wait(self._calls.origins()))
+
+    def package_files(self, catalogue: str) -> Sequence[JsonObject]:
+        """See TemplateCalls.package_files."""
+        return cast(Sequence[JsonObject], self._wait(self._calls.package_files(catalogue)))
+
+
+def _path(template: str) -> str:
+    catalogue, _, name = template.rpartition("/")
+    return f"/v1/templates/{quote(catalogue or _ANY_CATALOGUE, safe='')}/{quote(name, safe='')}"

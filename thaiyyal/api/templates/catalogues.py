@@ -1,0 +1,192 @@
+"""Catalogues of templates: `client.catalogues`.
+
+await client.catalogues.add("team", "https://git.example.com/flows.git", key=Path("team.pub").read_text())
+for catalogue in await client.catalogues.list():
+    print(catalogue.name, catalogue.number, catalogue.problem)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import zipfile
+from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import dataclass, field, fields
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+from thaiyyal.api.access.signing import public_key_text
+from thaiyyal.files import File
+
+_RESPONSE_TIMEOUT_S: Final = 900.0  # a node fetches and checks a catalogue before it answers
+_PART_BYTES: Final = 32 * 1024 * 1024
+
+Files = Mapping[str, bytes]
+"""Those of a folder, by their paths in it: `catalogue.json`, `orders/workflow.json`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Catalogue:
+    """`of`: release, cluster or tenant. `kind`: built-in, folder, git or http. `signer`: `fingerprint` and `comment` of
+    its key. `number`: of the state in use. `problem`: why the last look has brought nothing. Lists leave out `invalid`,
+    the `name` and `reason` of each template that is left out, and `packages`, the `file`, `sha256` and `bytes` of each
+    wheel."""
+
+    name: str
+    of: str
+    kind: str
+    source: str | None
+    ref: str | None
+    connection: str | None
+    signer: Mapping[str, str] | None
+    number: int | None
+    commit: str | None
+    expires_at: str | None
+    expired: bool
+    templates: int
+    left_out: int
+    bytes: int | None
+    every_s: int | None
+    added_at: str | None
+    added_by: str | None
+    taken_at: str | None
+    checked_at: str | None
+    problem: str | None
+    invalid: tuple[Mapping[str, str], ...] = ()
+    packages: tuple[Mapping[str, Any], ...] = ()
+    raw: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+
+class CatalogueCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def add(
+        self,
+        name: str,
+        source: str,
+        *,
+        key: str | bytes | None = None,
+        files: Files | None = None,
+        ref: str | None = None,
+        connection: str | None = None,
+        cluster: bool = False,
+        every_s: int | None = None,
+    ) -> Catalogue:
+        """`source`: an address of Git or HTTP; with `files`, what people call their folder. `key`: what the signer's
+        `.pub` file has; only a folder may lack one. `catalogue_refused` says why it is not taken. Raises ValueError for
+        a private key, which is not sent."""
+        body: dict[str, Any] = {"name": name, "source": source, "ref": ref, "connection": connection}
+        body |= {"key": None if key is None else public_key_text(key), "cluster": cluster, "every_s": every_s}
+        body = {name: value for name, value in body.items() if value is not None} | await self._upload_files(
+            files
+        )
+        return _parse_catalogue(
+            await self._connection.call(
+                "POST", "/v1/catalogues", body=body, answer_s=_RESPONSE_TIMEOUT_S, repeatable=False
+            )
+        )
+
+    async def list(self) -> tuple[Catalogue, ...]:
+        """The built-in one, then those of the cluster and of the tenant."""
+        return tuple(
+            map(_parse_catalogue, (await self._connection.call("GET", "/v1/catalogues"))["catalogues"])
+        )
+
+    async def get(self, name: str) -> Catalogue:
+        """`not_found` without one."""
+        return _parse_catalogue(await self._connection.call("GET", _path(name)))
+
+    async def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
+        """Read it again; one that is a folder needs its `files`. After `catalogue_refused` it stays as it was."""
+        path, body = f"{_path(name)}/refresh", await self._upload_files(files)
+        return _parse_catalogue(
+            await self._connection.call("POST", path, body=body, answer_s=_RESPONSE_TIMEOUT_S)
+        )
+
+    async def remove(self, name: str) -> None:
+        """With its key and its number. `not_found` without one."""
+        await self._connection.call("DELETE", _path(name))
+
+    async def _upload_files(self, files: Files | None) -> dict[str, Any]:
+        if files is None:
+            return {}
+        archive, parts = await asyncio.to_thread(_zip_files, files), []
+        for at in range(0, len(archive), _PART_BYTES):
+            part = File(archive[at : at + _PART_BYTES], "application/octet-stream")
+            stored = await self._connection.call(
+                "POST", "/v1/catalogue-parts", body=part, answer_s=_RESPONSE_TIMEOUT_S
+            )
+            parts.append(stored["payload"])
+        return {"folder": parts}
+
+
+class SyncCatalogues:
+    """`SyncClient.catalogues`: the methods of `CatalogueCalls`, blocking."""
+
+    def __init__(self, calls: CatalogueCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def add(
+        self,
+        name: str,
+        source: str,
+        *,
+        key: str | bytes | None = None,
+        files: Files | None = None,
+        ref: str | None = None,
+        connection: str | None = None,
+        cluster: bool = False,
+        every_s: int | None = None,
+    ) -> Catalogue:
+        """See CatalogueCalls.add."""
+        call = self._calls.add(
+            name,
+            source,
+            key=key,
+            files=files,
+            ref=ref,
+            connection=connection,
+            cluster=cluster,
+            every_s=every_s,
+        )
+        return cast(Catalogue, self._wait(call))
+
+    def list(self) -> tuple[Catalogue, ...]:
+        """See CatalogueCalls.list."""
+        return cast(tuple[Catalogue, ...], self._wait(self._calls.list()))
+
+    def get(self, name: str) -> Catalogue:
+        """See CatalogueCalls.get."""
+        return cast(Catalogue, self._wait(self._calls.get(name)))
+
+    def refresh(self, name: str, *, files: Files | None = None) -> Catalogue:
+        """See CatalogueCalls.refresh."""
+        return cast(Catalogue, self._wait(self._calls.refresh(name, files=files)))
+
+    def remove(self, name: str) -> None:
+        """See CatalogueCalls.remove."""
+        self._wait(self._calls.remove(name))
+
+
+def _zip_files(files: Files) -> bytes:
+    """Without times: the same files make the same call, as one must that is sent again once others have agreed."""
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w") as archive:
+        for path in sorted(files):
+            archive.writestr(zipfile.ZipInfo(path), files[path], zipfile.ZIP_DEFLATED)
+    return content.getvalue()
+
+
+def _path(name: str) -> str:
+    return f"/v1/catalogues/{quote(name, safe='')}"
+
+
+def _parse_catalogue(found: Mapping[str, Any]) -> Catalogue:
+    known = {each.name: found[each.name] for each in fields(Catalogue) if each.name in found}
+    lists = {name: tuple(found.get(name, ())) for name in ("invalid", "packages")}
+    return Catalogue(**known | lists, raw=found)

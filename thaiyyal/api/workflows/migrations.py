@@ -1,0 +1,183 @@
+"""Live executions move to another version of their workflow: `client.migrations`.
+
+tried = await client.migrations.start("order", from_version=7, to=9, dry_run=True)
+begun = await client.migrations.start("order", from_version=7, to=9)
+done = await client.migrations.wait("order", begun.id)
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Final, cast
+from urllib.parse import quote
+
+from thaiyyal._transport.connection import ClusterConnection
+
+_POLL_FIRST_S, _POLL_MAX_S = 0.05, 0.5
+_DRY_RUN_TIMEOUT_S: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationGroup:
+    """Executions of which the same is to be said; `executions` has the first five."""
+
+    reason: str
+    step: str | None
+    message: str
+    count: int
+    executions: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """`status`: running, completed, stopped (`outcome` says why), or dry_run: then `id` is "", and `moved` could move.
+    `ended`: by themselves, before they could move. `held`: wait for a step under way."""
+
+    id: str
+    workflow_id: str
+    from_version: int | None
+    to_version: int
+    status: str
+    by: str
+    reason: str
+    started_at: str
+    ended_at: str | None
+    outcome: str
+    total: int
+    moved: int
+    refused: int
+    ended: int
+    held: int
+    refusals: tuple[MigrationGroup, ...]
+    effects: tuple[MigrationGroup, ...]
+
+
+class MigrationCalls:
+    """See the module's docstring. Every method raises ApiError and Unreachable, as those of the client."""
+
+    def __init__(self, connection: ClusterConnection) -> None:
+        self._connection = connection
+
+    async def start(
+        self,
+        workflow_id: str,
+        *,
+        to: int | str,
+        from_version: int | None = None,
+        executions: Sequence[str] | None = None,
+        resend_unknown: bool = False,
+        wait_s: float = 600.0,
+        reason: str = "",
+        dry_run: bool = False,
+    ) -> Migration:
+        """Move those of `from_version`, or these `executions`, to a version or a label; it returns at once.
+        `resend_unknown`: a write whose outcome is unknown is sent again under its key. `wait_s`: so long an execution
+        is held for a step that runs."""
+        body = {
+            "to": to,
+            "from": from_version,
+            "executions": None if executions is None else [*executions],
+            "resend_unknown": resend_unknown,
+            "wait_s": wait_s,
+            "reason": reason,
+        }
+        path, answer_s = (
+            (_path(workflow_id) + ":dry-run", _DRY_RUN_TIMEOUT_S) if dry_run else (_path(workflow_id), 0.0)
+        )
+        return _parse_migration(await self._connection.call("POST", path, body=body, answer_s=answer_s))
+
+    async def get(self, workflow_id: str, migration_id: str) -> Migration:
+        """How far it is."""
+        return _parse_migration(await self._connection.call("GET", _path(workflow_id, migration_id)))
+
+    async def wait(
+        self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
+    ) -> Migration:
+        """Until it runs no more."""
+        pause_s = _POLL_FIRST_S
+        while (migration := await self.get(workflow_id, migration_id)).status == "running":
+            if on_progress is not None:
+                on_progress(migration)
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, _POLL_MAX_S)
+        return migration
+
+    async def stop(self, workflow_id: str, migration_id: str) -> Migration:
+        """What has moved stays where it is."""
+        return _parse_migration(await self._connection.call("POST", _path(workflow_id, migration_id, "stop")))
+
+    async def list(self, workflow_id: str) -> tuple[Migration, ...]:
+        """Newest first."""
+        return tuple(
+            map(_parse_migration, (await self._connection.call("GET", _path(workflow_id)))["migrations"])
+        )
+
+
+class SyncMigrations:
+    """`SyncClient.migrations`: the methods of `MigrationCalls`, blocking."""
+
+    def __init__(self, calls: MigrationCalls, wait: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
+        self._calls = calls
+        self._wait = wait
+
+    def start(
+        self,
+        workflow_id: str,
+        *,
+        to: int | str,
+        from_version: int | None = None,
+        executions: Sequence[str] | None = None,
+        resend_unknown: bool = False,
+        wait_s: float = 600.0,
+        reason: str = "",
+        dry_run: bool = False,
+    ) -> Migration:
+        """See MigrationCalls.start."""
+        call = self._calls.start(
+            workflow_id,
+            to=to,
+            from_version=from_version,
+            executions=executions,
+            resend_unknown=resend_unknown,
+            wait_s=wait_s,
+            reason=reason,
+            dry_run=dry_run,
+        )
+        return cast(Migration, self._wait(call))
+
+    def get(self, workflow_id: str, migration_id: str) -> Migration:
+        """See MigrationCalls.get."""
+        return cast(Migration, self._wait(self._calls.get(workflow_id, migration_id)))
+
+    def wait(
+        self, workflow_id: str, migration_id: str, *, on_progress: Callable[[Migration], None] | None = None
+    ) -> Migration:
+        """See MigrationCalls.wait."""
+        return cast(
+            Migration, self._wait(self._calls.wait(workflow_id, migration_id, on_progress=on_progress))
+        )
+
+    def stop(self, workflow_id: str, migration_id: str) -> Migration:
+        """See MigrationCalls.stop."""
+        return cast(Migration, self._wait(self._calls.stop(workflow_id, migration_id)))
+
+    def list(self, workflow_id: str) -> tuple[Migration, ...]:
+        """See MigrationCalls.list."""
+        return cast(tuple[Migration, ...], self._wait(self._calls.list(workflow_id)))
+
+
+def _path(workflow_id: str, *more: str) -> str:
+    return "/v1/workflows/" + "/".join(quote(part, safe="") for part in (workflow_id, "migrations", *more))
+
+
+def _parse_migration(response: Mapping[str, Any]) -> Migration:
+    given = {field.name: response[field.name] for field in fields(Migration)}
+    given["id"] = given["id"] or ""
+    for name in ("refusals", "effects"):
+        given[name] = tuple(
+            MigrationGroup(*[group[field.name] for field in fields(MigrationGroup)])
+            for group in response[name]
+        )
+    return Migration(**given)

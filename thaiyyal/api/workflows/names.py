@@ -1,0 +1,45 @@
+"""Names of registered workflows: `order` is `order@live`, `order@8` a version, `order@staging` a label."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+VersionPin = int | str | None
+"""What stands behind the `@`: a version, a label, or None for `live`."""
+
+LIVE: Final = "live"
+LABEL_PATTERN: Final = "[a-z][a-z0-9._-]{0,39}"
+LABEL_RULE: Final = "a label is a small letter and up to 39 more of a-z 0-9 . _ -"
+_LABEL: Final = re.compile(LABEL_PATTERN)
+_NUMBER: Final = re.compile("0{0,15}[1-9][0-9]{0,15}")
+
+
+def split_name(name: str, version: VersionPin = None) -> tuple[str, VersionPin]:
+    """(id, pin) of a name, and of a version that is given beside it. Raises ValueError."""
+    id, at, suffix = name.partition("@")
+    explicit_pin = parse_pin(version) if isinstance(version, str) else version
+    if not at:
+        return id, explicit_pin
+    if not id:
+        raise ValueError(f"{name[:100]!r} names no workflow: write ID@VERSION or ID@LABEL")
+    pin = parse_pin(suffix)
+    if version is not None and explicit_pin != pin:
+        raise ValueError(f"{name[:250]!r} and version {version} are both given: leave one out")
+    return id, pin
+
+
+def parse_pin(text: str) -> VersionPin:
+    """Of `8` or `staging`. Raises ValueError."""
+    if _NUMBER.fullmatch(text):
+        return int(text)
+    if not _LABEL.fullmatch(text):
+        raise ValueError(
+            f"{text[:100]!r} is no version and no label: versions count from 1, and {LABEL_RULE}"
+        )
+    return None if text == LIVE else text
+
+
+def format_pinned_name(id: str, pin: VersionPin) -> str:
+    """As people write it."""
+    return id if pin is None else f"{id}@{pin}"

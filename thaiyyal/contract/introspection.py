@@ -1,0 +1,194 @@
+"""What steps, connections and triggers say of themselves, as JSON: for validation, forms and a package's page."""
+
+from __future__ import annotations
+
+import builtins
+import functools
+import inspect
+import re
+import sys
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final
+
+from thaiyyal import step_types
+from thaiyyal.contract import connections, triggers
+from thaiyyal.contract.connections import Connection
+from thaiyyal.contract.docstrings import Docstring, read_docstring
+from thaiyyal.contract.type_hints import MISSING, AnnotationReader, Json, has_flag, public_default
+from thaiyyal.step_types import StepTypeError, UserStepType
+
+_TYPES_BY_WORD: Final = {
+    **dict.fromkeys(("str", "string"), "string"),
+    **dict.fromkeys(("int", "integer"), "integer"),
+    **dict.fromkeys(("float", "number"), "number"),
+    **dict.fromkeys(("bool", "boolean"), "boolean"),
+    **dict.fromkeys(("list", "tuple"), "array"),
+    "dict": "object",
+}
+_ONE_TYPE: Final = re.compile(r"`*(\w+)`*(?:, *(?:optional|default).*)?$")
+_STRING_CHOICES: Final = re.compile(
+    r"""\{((?: *(?:'[^']*'|"[^"]*"),?)+) *\}(?:, *(?:optional|default).*)?$"""
+)
+
+
+def describe_all() -> Json:
+    """`steps`, `connections` and `triggers` of the imported modules, as a package. Raises StepTypeError."""
+    found = {
+        "steps": {name: describe_step(each) for name, each in step_types.registered().items()},
+        "connections": {name: describe_connection(each) for name, each in connections.registered().items()},
+        "triggers": {name: describe_trigger(each) for name, each in triggers.registered().items()},
+    }
+    for name, each in (*found["steps"].items(), *found["triggers"].items()):
+        check_for_package(name, each)
+    return found
+
+
+def describe_step(declared: UserStepType) -> Json:
+    """Never raises: of what cannot be read there are plain fields."""
+    named = [name for name in (declared.input_field, *declared.fields_named) if name]
+    try:
+        docstring, fields = _describe_parameters(declared.function, named)
+        returned = inspect.signature(declared.function).return_annotation
+        result = AnnotationReader(annotation_namespace(declared.function)).schema(returned)
+    except (Exception, SystemExit):
+        docstring, fields, result = Docstring(), {name: {} for name in named}, {}
+    if declared.input_field:
+        fields[declared.input_field]["x-input"] = True
+    takes_all = declared.takes_others or declared.takes_context
+    return {
+        "does": docstring.summary,
+        "effect": declared.effect,
+        "repeatable": declared.repeatable,
+        "connection": fields.get("connection", {}).get("x-connection", ""),
+        "schema": _object_schema(fields, declared.fields_required, is_open=declared.takes_fields),
+        "result": result,
+        "returns": docstring.returns,
+        "inputs": "all" if takes_all else declared.takes_input,
+        "input_field": declared.input_field,
+        "input_optional": declared.input_optional or declared.takes_input != "first",
+    }
+
+
+def describe_trigger(declared: triggers.Trigger) -> Json:
+    """Its fields are its parameters, but for those that the node fills."""
+    parameters = inspect.signature(declared.function).parameters
+    docstring, fields = _describe_parameters(declared.function, parameters.keys() - set(triggers.GIVEN))
+    return {
+        "does": docstring.summary,
+        "connection": fields.get("connection", {}).get("x-connection", ""),
+        "schema": _object_schema(fields, [name for name in fields if parameters[name].default is MISSING]),
+        "has_positions": "position" in parameters,
+        "has_partitions": declared.partitions is not None,
+    }
+
+
+def describe_connection(kind: type[Connection]) -> Json:
+    """Raises StepTypeError where a secret might be taken for an ordinary field."""
+    texts: dict[str, str] = {}
+    for base in reversed(kind.__mro__):
+        texts |= read_docstring(inspect.cleandoc(base.__doc__ or "")).texts
+    fields = {}
+    for name, hint, owner in connection_fields(kind):
+        default = getattr(kind, name, MISSING)
+        parameter = inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=hint)
+        field = fields[name] = _field_schema(
+            parameter, owner, annotation_namespace(owner), Docstring(texts=texts)
+        )
+        if has_flag(field, "x-secret"):
+            field["x-secret"] = True
+            field.pop("default", None)
+        elif "Secret" in str(hint):
+            raise StepTypeError(
+                f"connection {kind.type_name}: write the type of {name} with thaiyyal's Secret, not {hint}"
+            )
+    return {
+        "does": read_docstring(inspect.cleandoc(kind.__doc__ or "")).summary,
+        "schema": _object_schema(fields, [name for name in fields if not hasattr(kind, name)]),
+    }
+
+
+def check_for_package(name: str, described: Json) -> None:
+    """Of a step or trigger. Raises StepTypeError for a parameter that would not get what its type promises."""
+    for field, schema in described["schema"]["properties"].items():
+        if schema.get("x-input") and ("x-connection" in schema or has_flag(schema, "x-code")):
+            raise StepTypeError(
+                f"{name}: an edge would fill {field}, the first parameter; put a `*` before it"
+            )
+        if "x-connection" in schema and field != "connection":
+            raise StepTypeError(f"{name}: name the parameter {field} `connection`; there is one at most")
+        if field == "connection" and not schema.get("x-connection"):
+            raise StepTypeError(
+                f"{name}: annotate the parameter `connection` with one of the package's connections"
+            )
+        if has_flag(schema, "x-secret"):
+            raise StepTypeError(
+                f"{name}: the Secret {field} would be there for all to read; move it to a connection"
+            )
+
+
+def connection_fields(kind: type[Connection]) -> Iterator[tuple[str, Any, type]]:
+    """(name, annotation, the class that has written it) of each field."""
+    for name in kind.field_names:
+        owner = next(base for base in kind.__mro__ if name in inspect.get_annotations(base))
+        yield name, inspect.get_annotations(owner)[name], owner
+
+
+def annotation_namespace(owner: Any) -> Mapping[str, Any]:
+    """What the annotations of a function or class may name; connections also where only type checkers import them."""
+    unwrapped = _unwrap(owner)
+    module = sys.modules.get(getattr(unwrapped, "__module__", ""), builtins)
+    known = {each.__name__: each for each in connections.registered().values()}
+    return {**known, **getattr(unwrapped, "__globals__", vars(module))}
+
+
+def _object_schema(fields: Json, required: Collection[str], *, is_open: bool = False) -> Json:
+    return {
+        "type": "object",
+        "properties": fields,
+        "required": list(required),
+        "additionalProperties": is_open,
+    }
+
+
+def _describe_parameters(called: Any, named: Collection[str]) -> tuple[Docstring, dict[str, Json]]:
+    function, names = _unwrap(called), annotation_namespace(called)
+    docstring = read_docstring(inspect.getdoc(function) or "")
+    parameters = inspect.signature(called).parameters.items()
+    return docstring, {
+        name: _field_schema(each, function, names, docstring) for name, each in parameters if name in named
+    }
+
+
+def _unwrap(function: Any) -> Any:
+    """The function whose source has the parameters: behind decorators, partials and callable objects."""
+    function = inspect.unwrap(function)
+    if isinstance(function, functools.partial):
+        return _unwrap(function.func)
+    call = type(function).__call__
+    return call if inspect.isfunction(call) and call.__doc__ and not inspect.isclass(function) else function
+
+
+def _field_schema(
+    parameter: inspect.Parameter, function: Any, names: Mapping[str, Any], docstring: Docstring
+) -> Json:
+    name, default = parameter.name, parameter.default
+    if parameter.annotation is not MISSING:
+        schema = AnnotationReader(names).schema(parameter.annotation)
+    elif name in docstring.types:
+        schema = _schema_from_docstring_type(docstring.types[name])
+    else:  # a default of 1 does not say that 1.5 is wrong
+        kind = "number" if type(default) is int else _TYPES_BY_WORD.get(type(default).__name__)
+        schema = {"type": kind} if kind else {}
+    description = {"description": docstring.texts[name]} if docstring.texts.get(name) else {}
+    return description | schema | public_default(name, default, function)
+
+
+def _schema_from_docstring_type(kind: str) -> Json:
+    """Of a type as docstrings write it: `int, optional`, or `{'left', 'right'}`."""
+    if match := _STRING_CHOICES.match(kind):
+        return {
+            "type": "string",
+            "x-choices": [text[1:-1] for text in re.findall(r"""'[^']*'|"[^"]*\"""", match[1])],
+        }
+    match = _ONE_TYPE.match(kind)
+    return {"type": _TYPES_BY_WORD[match[1]]} if match and match[1] in _TYPES_BY_WORD else {}

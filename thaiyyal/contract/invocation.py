@@ -1,0 +1,184 @@
+"""How the code of a package is called, in a host and in its tests alike.
+
+A parameter gets what its annotation says: an enum, a dataclass, a date and the like are made of the plain value.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import types
+import typing
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum
+from functools import cache
+from pathlib import PurePath
+from typing import Any, Final
+from uuid import UUID
+
+from thaiyyal.contract.connections import Connection
+from thaiyyal.contract.introspection import annotation_namespace, connection_fields
+from thaiyyal.contract.triggers import Event, Progress, Trigger, position_bytes_max
+from thaiyyal.contract.type_hints import AnnotationReader, depth_max
+from thaiyyal.step_types import StepContext, StepFailed, UserStepType
+
+Converter = Callable[[Any], Any]
+
+partitions_max: Final = 1024
+"""Of one trigger."""
+partition_chars_max: Final = 256
+
+
+def call_step(
+    declared: UserStepType,
+    inputs: list[Any],
+    data: dict[str, Any],
+    connection: Connection | None,
+    ctx: StepContext | None,
+) -> Any:
+    """See `UserStepType.call`."""
+    if converters := _converters_of(declared.function):
+        data = _convert_fields(converters, data)
+        first = declared.input_field
+        if inputs and first in converters:
+            given = _convert_fields(
+                converters, {first: inputs if declared.takes_input == "all" else inputs[0]}
+            )[first]
+            inputs = given if declared.takes_input == "all" else [given, *inputs[1:]]
+    if connection is not None or "connection" in data:
+        data = {**data, "connection": connection}
+    return declared.call(inputs, data, ctx)
+
+
+def call_trigger(
+    function: Callable[..., Any], fields: Mapping[str, Any], **given: Any
+) -> AsyncGenerator[Any, None]:
+    """`given`: `connection`, and the parameters that are no fields; it gets those that it names."""
+    accepted = inspect.signature(function).parameters
+    named = _convert_fields(_converters_of(function), fields) | {
+        name: each for name, each in given.items() if name in accepted
+    }
+    return function(**named)  # type: ignore[no-any-return]
+
+
+async def list_partitions(
+    declared: Trigger, fields: Mapping[str, Any], connection: Connection | None
+) -> list[str]:
+    """`[""]` of a trigger that has none."""
+    if declared.partitions is None:
+        return [""]
+    parameters = inspect.signature(declared.function).parameters
+    named = {name: each.default for name, each in parameters.items() if each.default is not each.empty}
+    named |= _convert_fields(_converters_of(declared.function), fields) | {"connection": connection}
+    accepted = inspect.signature(declared.partitions).parameters
+    found = await declared.partitions(**{name: each for name, each in named.items() if name in accepted})
+    names = list(dict.fromkeys(map(str, found)))
+    if len(names) > partitions_max or any(len(name) > partition_chars_max for name in names):
+        raise _trigger_error(
+            f"a trigger has up to {partitions_max} partitions, with names of {partition_chars_max} characters"
+        )
+    return names
+
+
+def validate_yielded(yielded: object, *, has_positions: bool) -> Event | Progress:
+    """Raises StepFailed for what a trigger must not yield."""
+    if not isinstance(yielded, Event | Progress):
+        raise _trigger_error(f"the trigger has yielded a {type(yielded).__name__}: yield Event(…)")
+    if yielded.position is None and has_positions and isinstance(yielded, Event):
+        raise _trigger_error("the trigger takes a position, so each of its events needs one")
+    if yielded.position is not None and not has_positions:
+        raise _trigger_error("the trigger yields a position, so it needs the parameter `position`")
+    for name, text in (("position", yielded.position), ("id", getattr(yielded, "id", None))):
+        if text is not None and (not isinstance(text, str) or len(text.encode()) > position_bytes_max):
+            raise _trigger_error(f"the {name} of an event is a text of {position_bytes_max} bytes at most")
+    return yielded
+
+
+def make_connection(kind: type[Connection], fields: Mapping[str, Any]) -> Connection:
+    """Raises StepFailed."""
+    converters = {
+        name: convert
+        for name, hint, owner in connection_fields(kind)
+        if (convert := _converter_for(hint, owner, 0))
+    }
+    return kind(**_convert_fields(converters, fields))
+
+
+def _trigger_error(text: str) -> StepFailed:
+    return StepFailed(text, code="trigger_invalid", retryable=False)
+
+
+def _convert_fields(converters: Mapping[str, Converter], fields: Mapping[str, Any]) -> dict[str, Any]:
+    converted = dict(fields)
+    for name, convert in converters.items():
+        try:
+            if converted.get(name) is not None:
+                converted[name] = convert(converted[name])
+        except (TypeError, ValueError, ArithmeticError, AttributeError, StepFailed) as error:
+            raise StepFailed(f"{name}: {error}", code="invalid_data", retryable=False) from None
+    return converted
+
+
+@cache
+def _converters_of(function: Callable[..., Any]) -> dict[str, Converter]:
+    parameters = inspect.signature(function).parameters.items()
+    return {
+        name: convert
+        for name, each in parameters
+        if (convert := _converter_for(each.annotation, function, 0))
+    }
+
+
+def _converter_for(hint: Any, owner: Any, depth: int) -> Converter | None:
+    """None: the plain value is right, or nothing says what else is."""
+    try:
+        hint = AnnotationReader(annotation_namespace(owner)).evaluated(hint)
+    except Exception:
+        return None
+    kind, arguments = typing.get_origin(hint) or hint, typing.get_args(hint)
+    if kind in (typing.Annotated, typing.Required, typing.NotRequired):
+        return _converter_for(arguments[0], owner, depth)
+    if kind in (typing.Union, types.UnionType):
+        others = [each for each in arguments if each is not type(None)]
+        convert = _converter_for(others[0], owner, depth) if len(others) == 1 else None
+        return None if convert is None else lambda value: None if value is None else convert(value)
+    if not isinstance(kind, type) or depth > depth_max:
+        return None
+    if dataclasses.is_dataclass(kind) or typing.is_typeddict(kind):
+        return _record_converter(kind, depth)
+    if kind in (list, Sequence, set, frozenset, tuple, dict, Mapping):
+        return _collection_converter(kind, arguments, owner, depth)
+    if kind in (datetime, date):
+        return _to_datetime if kind is datetime else _to_date
+    if kind is Decimal:
+        return lambda value: Decimal(str(value))
+    return kind if issubclass(kind, Enum | UUID | PurePath) else None
+
+
+def _record_converter(kind: type, depth: int) -> Converter | None:
+    is_class = dataclasses.is_dataclass(kind)
+    hints = {each.name: each.type for each in dataclasses.fields(kind)} if is_class else kind.__annotations__
+    converters = {
+        name: convert for name, hint in hints.items() if (convert := _converter_for(hint, kind, depth + 1))
+    }
+    return (lambda value: kind(**_convert_fields(converters, value))) if converters or is_class else None
+
+
+def _collection_converter(kind: type, arguments: tuple[Any, ...], owner: Any, depth: int) -> Converter | None:
+    if kind in (dict, Mapping):
+        convert = _converter_for(arguments[-1], owner, depth + 1) if arguments else None
+        return None if convert is None else lambda value: {key: convert(each) for key, each in value.items()}
+    is_uniform = len(arguments) == 1 or arguments[1:] == (...,)
+    item = _converter_for(arguments[0], owner, depth + 1) if is_uniform else None
+    container = kind if kind in (set, frozenset, tuple) else None
+    return container if item is None else lambda value: (container or list)(map(item, value))
+
+
+def _to_datetime(value: Any) -> datetime:
+    return value if isinstance(value, datetime) else datetime.fromisoformat(value)
+
+
+def _to_date(value: Any) -> date:
+    return value.date() if isinstance(value, datetime) else date.fromisoformat(value)

@@ -1,0 +1,53 @@
+"""The rules of `ctx.meter`: the same in a runner, in the host of a package and in a test."""
+
+from __future__ import annotations
+
+import re
+import threading
+from decimal import Decimal
+from numbers import Real
+from typing import Final
+
+from thaiyyal.step_types import StepFailed
+
+NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,39}")
+meters_max: Final = 8
+"""Names that one attempt may meter."""
+amount_max: Final = 1e15
+"""Of one name in one attempt: floats count whole things exactly up to here."""
+
+_lock: Final = threading.Lock()  # a step may meter from several threads
+
+
+def add_metered(sums: dict[str, float], name: object, amount: object) -> float:
+    """Add to the sums of an attempt, and return what was added. Raises StepFailed, and then has added nothing."""
+    if not isinstance(name, str) or not NAME.fullmatch(name):
+        given = repr(name[:60]) if isinstance(name, str) else f"a value of type {type(name).__name__}"
+        raise _meter_error(
+            f"{given} is no name of a meter: write up to 40 small letters, digits and _, such as 'llm_tokens'"
+        )
+    name = str.__str__(name)  # of an enum, its value
+    if isinstance(amount, bool) or not isinstance(amount, Real | Decimal):
+        raise _meter_error(
+            f"the amount of {name} must be a number, not a value of type {type(amount).__name__}"
+        )
+    try:
+        number = float(amount)
+    except (OverflowError, ValueError):
+        number = float("nan")
+    with _lock:
+        total = sums.get(name, 0.0) + number
+        if not (number >= 0 and total <= amount_max):
+            raise _meter_error(
+                f"the amount of {name} must be from 0 to {amount_max:g}, as its sum in one attempt"
+            )
+        if name not in sums and len(sums) >= meters_max:
+            raise _meter_error(
+                f"{name} is one name too many: an attempt has {meters_max} ({', '.join(sums)})"
+            )
+        sums[name] = total
+    return number
+
+
+def _meter_error(text: str) -> StepFailed:
+    return StepFailed(f"ctx.meter: {text}", code="meter_invalid", retryable=False)

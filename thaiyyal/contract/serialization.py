@@ -1,0 +1,109 @@
+"""Plain data as bytes, on its way to the code of a package and back.
+
+JSON; where it has files or times, then a NUL, a list of these, a NUL and the bytes of the files. Their places are
+marked by a random key, so that no data can pass for one.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+from collections.abc import Mapping
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum
+from typing import Any, Final
+from uuid import UUID
+
+from thaiyyal.files import File
+
+
+class NotPlain(ValueError):
+    """The text says what cannot be carried, or read."""
+
+
+class _NeedsMarks(Exception):
+    pass
+
+
+def _to_json_value(value: Any) -> Any:
+    if isinstance(value, datetime) and value.utcoffset() is None:
+        raise NotPlain("a datetime without a time zone")
+    if isinstance(value, bytes | bytearray | memoryview | datetime):
+        raise _NeedsMarks
+    if dataclasses.is_dataclass(value):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, Decimal) and value.is_finite() and Decimal(repr(float(value))) == value:
+        return float(value)
+    if isinstance(value, date | UUID | Decimal):
+        return str(value)
+    hint = "; make it a list" if isinstance(value, set | frozenset) else ""
+    raise NotPlain(f"a value of type {type(value).__name__}{hint}")
+
+
+_JSON_OPTIONS: Final[dict[str, Any]] = {
+    "separators": (",", ":"),
+    "ensure_ascii": False,
+    "check_circular": False,
+}
+_encode: Final = json.JSONEncoder(default=_to_json_value, **_JSON_OPTIONS).encode
+_decode: Final = json.JSONDecoder().raw_decode
+
+
+def pack(value: Any) -> bytes:
+    """Raises NotPlain."""
+    try:
+        try:
+            return _encode(value).encode("utf-8", "surrogatepass")
+        except _NeedsMarks:
+            return _pack_with_attachments(value)
+    except RecursionError:
+        raise NotPlain("it is nested too deeply, or contains itself") from None
+    except (TypeError, ValueError, AttributeError) as error:
+        raise NotPlain(str(error)) from None
+
+
+def _pack_with_attachments(value: Any) -> bytes:
+    marker = os.urandom(12).hex()
+    attachments: list[Any] = []
+    files: list[bytes] = []
+
+    def to_placeholder(thing: Any) -> Any:
+        if isinstance(thing, bytes | bytearray | memoryview):
+            files.append(thing if isinstance(thing, bytes) else bytes(thing))
+            attachments.append([len(files[-1]), getattr(thing, "type", None), getattr(thing, "name", None)])
+        elif isinstance(thing, datetime) and thing.utcoffset() is not None:
+            attachments.append(thing.isoformat())
+        else:
+            return _to_json_value(thing)
+        return {marker: len(attachments) - 1}
+
+    text = json.dumps(value, default=to_placeholder, **_JSON_OPTIONS).encode("utf-8", "surrogatepass")
+    return b"".join([text, b"\0", json.dumps([marker, attachments]).encode(), b"\0", *files])
+
+
+def unpack(packed: bytes) -> Any:
+    """Raises NotPlain."""
+    try:
+        if b"\0" not in packed:
+            return _decode(packed.decode("utf-8", "surrogatepass"))[0]
+        text, listed, files = packed.split(b"\0", 2)
+        marker, described = json.loads(listed)
+        attachments: dict[int, Any] = {}
+        at = 0
+        for number, each in enumerate(described):
+            if isinstance(each, str):
+                attachments[number] = datetime.fromisoformat(each)
+            else:
+                end = at + max(each[0], 0)
+                attachments[number], at = File(files[at:end], each[1], each[2]), end
+        return json.loads(
+            text, object_hook=lambda found: attachments.pop(found[marker]) if marker in found else found
+        )
+    except (TypeError, ValueError, LookupError, RecursionError) as error:
+        raise NotPlain(f"it cannot be read: {type(error).__name__}") from None

@@ -1,0 +1,251 @@
+"""The JSON Schema of what a Python annotation stands for. Whatever cannot be read is any value: `{}`."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import collections.abc as abc
+import dataclasses
+import datetime
+import decimal
+import enum
+import inspect
+import math
+import os
+import re
+import sys
+import textwrap
+import types
+import typing
+import uuid
+from collections.abc import Mapping
+from typing import Any, Final
+
+from thaiyyal.contract.connections import Connection
+from thaiyyal.contract.docstrings import read_docstring, shortened
+from thaiyyal.contract.fields import Code, Flag, Secret
+
+Json = dict[str, Any]
+
+depth_max: Final = 6  # of types within types
+parts_max: Final = 500  # types that are read for one parameter
+choices_max: Final = 200  # with more it is a plain field
+default_chars_max: Final = 500  # a longer default is not shown
+
+MISSING: Final = inspect.Parameter.empty
+
+_BY_CLASS: Final[tuple[tuple[type | tuple[type, ...], Json], ...]] = (
+    (type(None), {"type": "null"}),
+    (bool, {"type": "boolean"}),
+    (int, {"type": "integer"}),
+    ((float, decimal.Decimal), {"type": "number"}),
+    ((str, os.PathLike, uuid.UUID), {"type": "string"}),
+    ((bytes, bytearray, memoryview), {"x-file": True}),
+    (datetime.datetime, {"type": "string", "format": "date-time"}),
+    (datetime.date, {"type": "string", "format": "date"}),
+    (abc.Mapping, {"type": "object"}),
+    ((abc.Sequence, abc.Set), {"type": "array"}),
+)
+_FIELD_TYPES: Final = {"Code": Code, "Secret": Secret}
+_FLAGS: Final = ("x-code", "x-secret")
+_BOUNDS: Final = {"ge": "minimum", "le": "maximum", "gt": "exclusiveMinimum", "lt": "exclusiveMaximum"}
+_SECRET: Final = re.compile(r"secret|token|passw|pwd|credential|auth|key$|dsn|://[^/]*@", re.IGNORECASE)
+
+
+class _FallbackNamespace(dict[str, Any]):
+    """A name that a module imports only for type checkers is ours or that of `typing`, or stands for any value."""
+
+    def __missing__(self, name: str) -> Any:
+        return _FIELD_TYPES.get(name) or getattr(builtins, name, None) or getattr(typing, name, Any)
+
+
+class AnnotationReader:
+    """Reads one annotation. `names` are those of the module in which it stands, for annotations that are texts."""
+
+    def __init__(self, names: Mapping[str, Any]) -> None:
+        self._names = names
+        self._parts = 0
+
+    def schema(self, hint: Any, depth: int = 0) -> Json:
+        """Never raises: an annotation is the user's code, and may do anything."""
+        self._parts += 1
+        if depth > depth_max or self._parts > parts_max:
+            return {}
+        try:
+            return self._read(self.evaluated(hint), depth)
+        except (Exception, SystemExit):
+            return {}
+
+    def evaluated(self, hint: Any) -> Any:
+        """Of one that is a text. Raises what that raises."""
+        for _ in range(3):  # quotes in a module whose annotations are all texts
+            if isinstance(hint, typing.ForwardRef):
+                hint = hint.__forward_arg__
+            if isinstance(hint, str):
+                hint = eval(hint, {}, _FallbackNamespace(self._names))  # noqa: S307 - of a module that has run here
+        return type(None) if hint is None else hint
+
+    def _read(self, hint: Any, depth: int) -> Json:
+        origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+        if origin is typing.Annotated:
+            return self.schema(arguments[0], depth) | _metadata_schema(arguments[1:])
+        if origin is typing.Literal:
+            return _choices(arguments)
+        if origin in (typing.Union, types.UnionType):
+            members = [self.schema(argument, depth) for argument in arguments]
+            union = _union(members)
+            lost = [key for key in _FLAGS if has_flag(members, key) and not has_flag(union, key)]
+            return union | dict.fromkeys(lost, True)
+        if origin in (typing.Required, typing.NotRequired, typing.Final):
+            return self.schema(arguments[0], depth)
+        if isinstance(hint, typing.NewType):
+            return self.schema(hint.__supertype__, depth)
+        if type(hint).__name__ == "TypeAliasType":
+            return self.schema(hint.__value__, depth + 1)
+        kind = origin or hint
+        return self._class_schema(kind, arguments, depth) if isinstance(kind, type) else {}
+
+    def _class_schema(self, kind: type, arguments: tuple[Any, ...], depth: int) -> Json:
+        if issubclass(kind, Connection):
+            return {"type": "string", "x-connection": kind.type_name}
+        if issubclass(kind, enum.Enum):
+            return {"type": "integer"} if issubclass(kind, enum.Flag) else _choices(tuple(kind))
+        if dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__"):
+            return self._record_schema(kind, depth)
+        found = next((dict(schema) for base, schema in _BY_CLASS if issubclass(kind, base)), {})
+        if kind in (abc.Iterable, abc.Collection):
+            found = {"type": "array"}
+        is_uniform = len(arguments) == 1 or arguments[1:] == (...,)
+        if found.get("type") == "array" and is_uniform and (items := self.schema(arguments[0], depth + 1)):
+            found["items"] = items
+        if (
+            found.get("type") == "object"
+            and arguments[1:]
+            and (values := self.schema(arguments[1], depth + 1))
+        ):
+            found["additionalProperties"] = values
+        return found
+
+    def _record_schema(self, kind: type, depth: int) -> Json:
+        """Of a dataclass or a TypedDict."""
+        outer, self._names = self._names, vars(sys.modules.get(kind.__module__, builtins))
+        try:
+            texts = read_docstring(inspect.cleandoc(kind.__doc__ or "")).texts
+            properties, required = {}, []
+            for name, hint, default, is_required in self._members(kind):
+                description = {"description": texts[name]} if texts.get(name) else {}
+                properties[name] = (
+                    description | self.schema(hint, depth + 1) | public_default(name, default, kind)
+                )
+                required += [name] if is_required else []
+        finally:
+            self._names = outer
+        return {"type": "object", "properties": properties, **({"required": required} if required else {})}
+
+    def _members(self, kind: Any) -> abc.Iterator[tuple[str, Any, Any, bool]]:
+        if dataclasses.is_dataclass(kind):
+            for member in dataclasses.fields(kind):
+                has_default = member.default is not dataclasses.MISSING
+                is_required = not has_default and member.default_factory is dataclasses.MISSING
+                if member.init:
+                    yield member.name, member.type, member.default if has_default else MISSING, is_required
+            return
+        for name, hint in kind.__annotations__.items():
+            text = getattr(hint, "__forward_arg__", "")  # of texts `__required_keys__` knows only the total
+            is_required = "NotRequired[" not in text and (
+                "Required[" in text or name in kind.__required_keys__
+            )
+            yield name, hint, MISSING, is_required
+
+
+def has_flag(schema: Any, key: str) -> bool:
+    """Anywhere in it."""
+    if isinstance(schema, dict):
+        return schema.get(key) is True or has_flag(list(schema.values()), key)
+    return isinstance(schema, list) and any(has_flag(each, key) for each in schema)
+
+
+def _metadata_schema(metadata: abc.Sequence[Any]) -> Json:
+    """A text describes; objects with `description`, `ge`, `le` … are those of annotated-types, msgspec and pydantic."""
+    found: Json = {}
+    for part in metadata:
+        if isinstance(part, Flag):
+            found[part.key] = True
+        inner = getattr(part, "metadata", None)
+        for each in (part, *(inner if isinstance(inner, list) else ())):
+            texts = (each, getattr(each, "description", None), getattr(each, "documentation", None))
+            if text := next((text for text in texts if isinstance(text, str)), ""):
+                found["description"] = shortened(text)
+            bounds = {key: getattr(each, name, None) for name, key in _BOUNDS.items()}
+            found |= {key: bound for key, bound in bounds.items() if _is_number(bound)}
+    return found
+
+
+def _is_number(value: Any) -> bool:
+    return (type(value) is int and abs(value) < 2**63) or (type(value) is float and math.isfinite(value))
+
+
+def _scalar_type(value: Any) -> str | None:
+    """Of a value that JSON has, and that has no parts."""
+    if _is_number(value):
+        return "integer" if type(value) is int else "number"
+    if type(value) is str:
+        return "string" if value == value.encode("utf-8", "replace").decode() else None
+    return {bool: "boolean", type(None): "null"}.get(type(value))
+
+
+def _choices(given: abc.Sequence[Any]) -> Json:
+    values = [each.value if isinstance(each, enum.Enum) else each for each in given]
+    kinds = [_scalar_type(value) for value in values]
+    if not values or None in kinds:
+        return {}
+    schema = _union([{"type": kind} for kind in kinds])
+    return {**schema, "enum": values} if len(values) <= choices_max else schema
+
+
+def _union(members: abc.Sequence[Json]) -> Json:
+    """One field for all of them: with what the only one beside null says, else with their types alone."""
+    others = [member for member in members if member.get("type") != "null"]
+    if len(others) == 1 and "type" not in others[0]:
+        return others[0]
+    if any("type" not in member for member in members):
+        return {}
+    kinds = [kind for member in members for kind in _as_list(member["type"])]
+    kinds = [kind for kind in dict.fromkeys(kinds) if kind != "integer" or "number" not in kinds]
+    found = (dict(others[0]) if len(others) == 1 else {}) | {"type": kinds[0] if len(kinds) == 1 else kinds}
+    if others and all("enum" in member for member in others):
+        values = [value for member in others for value in member["enum"] if value is not None]
+        found["enum"] = [*values, *([None] if "null" in kinds else [])]
+    return found
+
+
+def _as_list(kind: str | list[str]) -> list[str]:
+    return [kind] if isinstance(kind, str) else kind
+
+
+def public_default(name: str, value: Any, owner: Any) -> Json:
+    """`{"default": …}` where it may be shown to all who look at the node, else `{}`.
+
+    A default may come from the environment, as keys do: so texts are shown only if they stand in the source of `owner`.
+    """
+    if isinstance(value, enum.Enum):
+        return {"default": value.value} if _scalar_type(value.value) else {}
+    if type(value) is bool:
+        return {"default": value}
+    parts = value if type(value) in (list, tuple) else [value]
+    if value is None or len(parts) > choices_max or not all(map(_scalar_type, parts)) or _SECRET.search(name):
+        return {}
+    texts = {part for part in parts if type(part) is str}
+    if sum(map(len, texts)) > default_chars_max or any(map(_SECRET.search, texts)):
+        return {}
+    if texts and not texts <= _source_literals(owner):
+        return {}
+    return {"default": list(value) if type(value) is tuple else value}
+
+
+def _source_literals(owner: Any) -> set[Any]:
+    try:
+        tree = ast.parse(textwrap.dedent(inspect.getsource(owner)))
+    except (OSError, TypeError, ValueError, SyntaxError):
+        return set()
+    return {node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)}

@@ -1,0 +1,127 @@
+"""A host's way to its node. Any thread may send; what one turn of the loop has to say goes in one system call."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+import socket
+import threading
+import traceback
+from concurrent.futures import Future
+from typing import Any, Final
+
+from thaiyyal.contract.connections import ConnectionFailed
+from thaiyyal.contract.serialization import NotPlain, pack, unpack
+from thaiyyal.host.wire import HEAD, Failure, body_bytes_max
+from thaiyyal.step_types import StepFailed
+
+_BUFFER_BYTES_MAX: Final = 256 * 1024
+_MESSAGE_CHARS_MAX: Final = 16_384
+_TRACEBACK_LINES_MAX: Final = 40
+_THAIYYAL_DIRECTORY: Final = os.path.dirname(os.path.dirname(__file__)) + os.sep
+
+
+class NodeChannel:
+    """Made on the thread of the event loop."""
+
+    def __init__(self, outbox: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop: Final = loop
+        self.thread: Final = threading.get_ident()
+        self._socket = outbox
+        self._lock = threading.RLock()
+        self._buffer = bytearray()  # of the loop's thread
+
+    def send(self, kind: int, number: int, body: bytes = b"") -> None:
+        """On the loop, at the end of this turn."""
+        buffer = self._buffer
+        if not buffer:
+            self.loop.call_soon(self.flush)
+        buffer += HEAD.pack(len(body), kind, number)
+        buffer += body
+        if len(buffer) > _BUFFER_BYTES_MAX:
+            self.flush()
+
+    def send_now(self, kind: int, number: int, body: bytes) -> None:
+        """From any thread, and before what is held."""
+        self._write(HEAD.pack(len(body), kind, number) + body)
+
+    def flush(self) -> None:
+        buffer, self._buffer = self._buffer, bytearray()
+        self._write(buffer)
+
+    def _write(self, frames: bytes | bytearray) -> None:
+        try:
+            with self._lock:
+                self._socket.sendall(frames)
+        except OSError:  # the node is gone
+            os._exit(1)
+
+
+class PendingNodeRequests:
+    """Those of one asker that are under way."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count(1)
+        self._pending: dict[int, Future[Any]] = {}
+
+    def new(self) -> tuple[int, Future[Any]]:
+        number = next(self._numbers)
+        response = self._pending[number] = Future[Any]()
+        response.set_running_or_notify_cancel()  # whoever waits may give up
+        return number, response
+
+    def resolve(self, body: bytes) -> None:
+        number, value, failed = unpack(body)
+        if (response := self._pending.pop(number, None)) is None:
+            return
+        if failed is None:
+            response.set_result(value)
+            return
+        message, code, retryable, kind, field, _ = failed
+        if kind == ConnectionFailed.__name__:
+            response.set_exception(ConnectionFailed(message, code=code, retryable=retryable, field=field))
+        else:
+            response.set_exception(StepFailed(message, code=code, retryable=retryable))
+
+    def fail_all(self, error: StepFailed) -> None:
+        while self._pending:
+            self._pending.popitem()[1].set_exception(error)
+
+
+def pack_body(value: Any) -> bytes:
+    """Raises StepFailed for what cannot be sent."""
+    try:
+        body = pack(value)
+    except NotPlain as error:
+        text = f"the value cannot be passed on: {error}"
+        raise StepFailed(text, code="result_not_encodable", retryable=False) from None
+    if len(body) > body_bytes_max:
+        text = f"the value is too large: {len(body)} bytes (limit: {body_bytes_max}); pass it on in parts"
+        raise StepFailed(text, code="output_too_large", retryable=False)
+    return body
+
+
+def pack_failure(error: BaseException) -> bytes:
+    """Packed, in the words that a step of `--load` would fail with."""
+    kind = type(error).__name__
+    if isinstance(error, StepFailed):
+        found = Failure(
+            str(error.message), str(error.code), bool(error.retryable), retry_after_s=error.retry_after_s
+        )
+        if isinstance(error, ConnectionFailed):
+            found = found._replace(type=ConnectionFailed.__name__, field=str(error.field))
+    elif isinstance(error, MemoryError):
+        found = Failure("the step ran out of memory", "out_of_memory", type=kind)
+    else:
+        found = Failure(f"{kind}: {error}".removesuffix(": "), "step_failed", type=kind)
+    return pack(found._replace(message=found.message[:_MESSAGE_CHARS_MAX]))
+
+
+def format_package_traceback(error: BaseException) -> str:
+    """From the package's own frames on."""
+    trace = error.__traceback__
+    while trace is not None and trace.tb_frame.f_code.co_filename.startswith(_THAIYYAL_DIRECTORY):
+        trace = trace.tb_next
+    lines = "".join(traceback.format_exception(type(error), error, trace)).rstrip().split("\n")
+    return "\n".join(lines[-_TRACEBACK_LINES_MAX:])

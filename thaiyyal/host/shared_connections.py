@@ -1,0 +1,125 @@
+"""A connection that a host keeps: opened by the first who needs it, shared, and opened anew after it has failed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import socket
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from typing import Any, Final
+
+from thaiyyal.contract.connections import Connection, ConnectionFailed, open_guarded, registered
+from thaiyyal.contract.invocation import make_connection
+from thaiyyal.contract.serialization import pack
+from thaiyyal.host.channel import NodeChannel, PendingNodeRequests, pack_failure
+from thaiyyal.host.wire import OPENED, REACH
+
+open_s_max: Final = 60.0
+"""For `open` of a connection, and for its `close`."""
+
+closing_tasks: Final[set[asyncio.Task[None]]] = set()
+
+
+@dataclass(slots=True)
+class ConnectionInstance:
+    """One object of the connection's class, from its `open` to its `close`."""
+
+    task: asyncio.Task[Connection]
+    users: int = 0
+
+
+class SharedConnection:
+    """It is also the `Guard` of its connection. `hosts`: that this has reached."""
+
+    def __init__(self, channel: NodeChannel, number: int, type_name: str, fields: dict[str, Any]) -> None:
+        self.requests: Final = PendingNodeRequests()
+        self.hosts: Final[set[str]] = set()
+        self._channel = channel
+        self._number = number
+        self._type_name = type_name
+        self._fields = fields
+        self._current: ConnectionInstance | None = None
+
+    def check_out(self) -> ConnectionInstance:
+        """`give_back` must follow."""
+        if self._current is None:  # what it starts in the background is of no step
+            self._current = ConnectionInstance(
+                asyncio.create_task(self._open(), context=contextvars.Context())
+            )
+            self._current.task.add_done_callback(self._report_open_result)
+        self._current.users += 1
+        return self._current
+
+    def check_in(self, instance: ConnectionInstance, error: BaseException | None) -> None:
+        """`error`: with which its use has ended."""
+        instance.users -= 1
+        if isinstance(error, ConnectionFailed) and instance is self._current:
+            self._channel.send(OPENED, self._number, pack_failure(error))
+            self._current = None
+        if instance is not self._current and not instance.users:
+            task = asyncio.create_task(_close(instance), context=contextvars.Context())
+            closing_tasks.add(task)
+            task.add_done_callback(closing_tasks.discard)
+
+    def release(self) -> None:
+        """It is closed with its last use."""
+        if self._current is not None:
+            instance, self._current = self.check_out(), None
+            self.check_in(instance, None)
+
+    async def reach(self, host: str, port: int) -> list[str]:
+        addresses: list[str] = await self._request_access(str(host), int(port))
+        self.hosts.add(host)
+        if not addresses:  # behind a wall, where names have addresses of their own
+            found = await asyncio.get_running_loop().getaddrinfo(host, port, family=socket.AF_INET)
+            return [str(found[0][4][0])]
+        return addresses
+
+    async def reach_path(self, path: str) -> str:
+        return str(await self._request_access(str(path), None))
+
+    async def _request_access(self, target: str, port: int | None) -> Any:
+        number, response = self.requests.new()
+        self._channel.send_now(REACH, self._number, pack([number, target, port]))
+        return await asyncio.wrap_future(response)
+
+    async def _open(self) -> Connection:
+        connection = make_connection(registered()[self._type_name], self._fields)
+        try:
+            async with asyncio.timeout(open_s_max):
+                await open_guarded(connection, self)
+        except TimeoutError:
+            raise ConnectionFailed(f"the connection was not open after {open_s_max:g} s") from None
+        return connection
+
+    def _report_open_result(self, task: asyncio.Task[Connection]) -> None:
+        error = ConnectionFailed("`open` was cancelled") if task.cancelled() else task.exception()
+        if self._current is not None and self._current.task is task:
+            self._channel.send(OPENED, self._number, pack(None) if error is None else pack_failure(error))
+            if error is not None:
+                self._current = None
+
+
+@contextlib.asynccontextmanager
+async def use_connection(shared: SharedConnection | None) -> AsyncIterator[Connection | None]:
+    """Raises StepFailed."""
+    if shared is None:
+        yield None
+        return
+    instance, failed = shared.check_out(), None
+    try:
+        yield await asyncio.shield(instance.task)
+    except ConnectionFailed as error:
+        failed = error
+        raise
+    finally:
+        shared.check_in(instance, failed)
+
+
+async def _close(instance: ConnectionInstance) -> None:
+    instance.task.cancel()  # unless it is open
+    with contextlib.suppress(Exception):  # nobody is left to be told
+        async with asyncio.timeout(open_s_max):
+            await (await instance.task).close()
